@@ -224,7 +224,7 @@ def test_a_node_that_its_rlimit_ends_comes_back_as_advised():
 
 
 @pytest.mark.cluster
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_a_node_that_the_kernel_kills_is_reported(cgroups):
     cgroups({"memory.max": 410 * MIB, "memory.events": "oom_kill 0"})
     with machines(1, in_process=True) as (host,):

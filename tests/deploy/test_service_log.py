@@ -95,7 +95,7 @@ def test_main_events_are_copied_once(tmp_path):
 
 
 @pytest.mark.cluster
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_a_service_tells_of_starts_elections_exits_and_its_own_failure():
     with platform(1) as site:
         site.start(0)
@@ -121,7 +121,7 @@ def test_a_service_tells_of_starts_elections_exits_and_its_own_failure():
 
 
 @pytest.mark.cluster
-@pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.parametrize("redirection", ["", "2>&-"])
 def test_a_full_or_closed_stderr_stops_neither_start_nor_work_nor_exit(redirection):
     with machines(1, in_process=True) as (host,), ends_of(os.pipe) as (_, fd):

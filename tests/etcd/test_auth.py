@@ -115,6 +115,7 @@ def test_wrong_credentials_are_refused(port, client):
         assert status_of(client.call, GET, token=token) == BAD_TOKEN
 
 
+@pytest.mark.thorough
 def test_each_role_may_do_its_part(port, client):
     read, write = pb.RequestOp(request_range=GET), pb.RequestOp(request_put=PUT)
     delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"k"))
@@ -151,6 +152,7 @@ def test_each_role_may_do_its_part(port, client):
         assert status_of(client.open(f"/{method}", None, token=token).receive) == DENIED
 
 
+@pytest.mark.thorough
 def test_revoking_a_password_ends_its_streams_and_no_others(port, client):
     password = port.key("add brief --role reader --etcd-password")
     token = log_in(client, "brief", password)
@@ -167,6 +169,7 @@ def test_revoking_a_password_ends_its_streams_and_no_others(port, client):
     assert len(watches[1].receive().events) == 1
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("request_type", [pb.LockRequest, pb.CampaignRequest])
 def test_revoking_a_password_takes_a_waiting_contender_out_of_the_queue(port, client, request_type):
     name = request_type.DESCRIPTOR.name.lower()
@@ -208,6 +211,7 @@ def test_clients_without_a_credential_cannot_keep_others_out(port, client, stage
             assert strangers[0].recv(100) == b""
 
 
+@pytest.mark.thorough
 def test_a_certificate_must_be_signed_and_listed(port):
     assert "holds no certificate" in port.key("add kube --etcd-certificate kube.key", exits=78)
     port.key("add kube --role reader --etcd-certificate kube.pem")

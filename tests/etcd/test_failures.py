@@ -96,6 +96,7 @@ def test_cancelled_writes_do_not_hold_back_later_ones():
         assert client.call(pb.PutRequest(key=b"k")).header.revision > 1
 
 
+@pytest.mark.thorough
 def test_an_isolated_node_says_no_leader_and_its_watches_continue_afterwards(three, key):
     cluster, urls = three
     isolated, leader = follower_of(cluster), cluster.leader()
@@ -159,6 +160,7 @@ def test_no_read_succeeds_from_the_moment_that_its_node_is_isolated(borrow, role
             cluster.cluster.faults.heal()
 
 
+@pytest.mark.thorough
 def test_a_write_that_may_still_commit_is_reported_as_timed_out(three, key):
     cluster, urls = three
     leader = cluster.leader()

@@ -41,6 +41,7 @@ def test_a_lease_expires_with_all_its_keys_unless_it_is_renewed(client):
     assert first.kv.mod_revision == second.kv.mod_revision
 
 
+@pytest.mark.thorough
 def test_many_leases_are_listed_and_their_renewals_are_answered_in_order(client):
     ttls = {number * (-1) ** number: 600 + number for number in range(1, MANY + 1)}
     call_all(client, [pb.LeaseGrantRequest(ID=lease, TTL=ttl) for lease, ttl in ttls.items()])

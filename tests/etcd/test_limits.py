@@ -150,6 +150,7 @@ def test_slow_senders_are_cut_off_but_idle_clients_are_not(url, client):
     assert len(watch.receive().events) == 1
 
 
+@pytest.mark.thorough
 def test_connections_are_limited_and_their_places_come_back():
     def try_one(stack):
         try:
@@ -192,6 +193,7 @@ def test_a_flood_of_resets_ends_the_connection(client):
     assert goaway_of(client).error_code == 11
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     "asked", [frame(PING, 0, 0, bytes(8)), frame(SETTINGS, 0, 0)], ids=["PING", "SETTINGS"]
 )

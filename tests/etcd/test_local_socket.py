@@ -44,6 +44,7 @@ def uses_tcp(live):
     return file.address("n1").port("client") in ports
 
 
+@pytest.mark.thorough
 def test_the_socket_is_private_and_returns_after_its_deletion(live):
     file = live.cluster.file
     path = file.local_socket("n1")

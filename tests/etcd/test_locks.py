@@ -188,6 +188,7 @@ def story(url):
     return answers
 
 
+@pytest.mark.thorough
 @pytest.mark.needs("etcd")
 def test_answers_and_errors_are_those_of_etcd():
     with etcd() as real, etcd_cluster() as (_, urls):

@@ -160,7 +160,7 @@ def test_prometheus_sees_a_full_store_and_a_lost_leader(live, url, tmp_path):
     check_with_prometheus(tmp_path, text, {NO_LEADER: 1, FULL: 1})
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_without_a_leader_the_server_serves_but_is_not_ready(live, url):
     def receive_until(stream, status):
         while stream.receive().status != status:

@@ -100,6 +100,7 @@ def test_etcd_starts_on_the_snapshot_of_an_empty_store(client, tmp_path):
         assert contents(restored) == (revision, held)
 
 
+@pytest.mark.thorough
 @pytest.mark.needs("etcd", "etcdctl")
 def test_etcd_goes_on_with_the_same_keys_and_leases(url, client, tmp_path):
     rng, leases = random.Random(1), [0, 7, 2**63 - 2]
@@ -152,6 +153,7 @@ def test_a_watch_on_etcd_gets_all_of_the_last_revision_even_if_that_was_compacte
         assert (len(events), watch_from(restored, revision).receive().events) == (3, events)
 
 
+@pytest.mark.thorough
 def test_a_store_that_has_evicted_its_last_changes_takes_an_empty_revision():
     full = etcd_cluster(settings={"store": {"max_bytes": 1 << 20}})
     with full as (_, urls), GrpcClient(urls["n1"]) as client:
@@ -185,6 +187,7 @@ def test_json_gives_the_same_file(url, client):
     assert b"".join(blobs) == saved(client)
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("large")
 def test_calls_are_limited_and_a_cancelled_one_leaves_nothing(shared, client):
     gateway, directory = gateway_of(shared[0]), gateway_dir(shared[0].directory, "n1")
@@ -201,6 +204,7 @@ def test_calls_are_limited_and_a_cancelled_one_leaves_nothing(shared, client):
     assert saved(client)
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("large")
 def test_a_call_whose_export_is_killed_fails(shared, client):
     gateway = gateway_of(shared[0])

@@ -120,6 +120,7 @@ def test_a_revocation_ends_waiting_calls_and_takes_them_out_of_the_queue(root, a
     assert status_of(app.call, pb.LeaderRequest(name=b"/app/job")) == NESTED_DENIAL
 
 
+@pytest.mark.thorough
 def test_a_token_works_at_each_gateway_until_its_own_password_changes(shared, root, app):
     get, stream, token = pb.RangeRequest(key=b"/app/k"), app.watch(), app.metadata["token"]
     create(stream, key=get.key)
@@ -184,6 +185,7 @@ def test_a_user_that_may_only_write_renews_its_lease(root, app):
     assert app.call(pb.LeaseKeepAliveRequest(ID=lease)).TTL == 600
 
 
+@pytest.mark.thorough
 def test_the_role_root_counts_at_once_where_no_node_checks(root, app):
     root.call(pb.AuthUserGrantRoleRequest(user="app", role="root"))
     assert status_of(app.call, pb.MoveLeaderRequest())[0] == 9
@@ -221,6 +223,7 @@ def test_the_flag_holds_at_the_other_gateway_at_once(shared, root):
             assert status_of(anyone.watch().receive) == USER_EMPTY
 
 
+@pytest.mark.thorough
 @pytest.mark.needs("openssl")
 def test_a_certificate_proves_the_user_with_its_name(port):  # noqa: F811
     def rights(client):
@@ -244,6 +247,7 @@ def test_a_certificate_proves_the_user_with_its_name(port):  # noqa: F811
         assert rights(root) == [INVALID_TOKEN] * 2, "the port stays protected"
 
 
+@pytest.mark.thorough
 @pytest.mark.needs("openssl")
 def test_the_watch_of_a_revoked_credential_gets_no_later_value(port):  # noqa: F811
     passwords = {name: port.add(f"{name} --etcd-password")["password"] for name in ("old", "new")}
@@ -258,6 +262,7 @@ def test_the_watch_of_a_revoked_credential_gets_no_later_value(port):  # noqa: F
         assert status_of(stream.receive) == INVALID_TOKEN
 
 
+@pytest.mark.thorough
 def test_the_gateway_reports_its_own_refusals_and_names_only_users():
     with etcd_cluster() as (live, urls), GrpcClient(urls["n1"]) as client:
         add_tenant(client, "app")
@@ -278,6 +283,7 @@ def test_the_gateway_reports_its_own_refusals_and_names_only_users():
         ]
 
 
+@pytest.mark.thorough
 def test_tokens_outlive_a_restart_and_no_file_has_a_password():
     with etcd_cluster(settings={"logging": {"trace": "full"}}) as (live, urls):
         live.cluster.faults.record_calls()

@@ -39,6 +39,7 @@ def test_ids_count_from_zero_around_those_that_the_client_chose(client, prefix):
     assert ids == [0, 1, 2]
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("fields", "reason"),
     [
@@ -113,6 +114,7 @@ def test_a_revision_is_one_message_unless_the_client_takes_fragments(client, pre
     assert [event.prev_kv.key for one in responses for event in one.events] == keys
 
 
+@pytest.mark.thorough
 def test_progress_comes_after_all_events_up_to_it_and_before_all_later_ones(client, prefix):
     stream = client.watch()
     for _ in range(3):
@@ -148,6 +150,7 @@ def test_no_progress_is_reported_below_the_start_of_a_watch(client, prefix):
     assert create(stream, key=b"another").watch_id == 1  # and not -1
 
 
+@pytest.mark.thorough
 def test_an_idle_watch_gets_progress_if_it_asked_for_it(client, prefix):
     stream = client.watch()
     create(stream, key=prefix)

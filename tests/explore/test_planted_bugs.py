@@ -82,6 +82,7 @@ def end_a_change_after_timeout_now(st, on_committed=reconfiguration.on_committed
         leadership.transfer = under_way
 
 
+@pytest.mark.thorough
 def test_a_timeout_now_that_is_repeated_after_the_end_of_a_change_is_found(monkeypatch):
     """As in zraft 0.9.0, whose log could still grow after the first one."""
     monkeypatch.setattr(transfer, "maybe_hand_over", hand_over_amid_a_change)
@@ -104,6 +105,7 @@ def confirm_reads_by_snapshots(st, message, handle=snapshots.on_install_snapshot
         progress.acked_round = progress.sent_round
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("name", "module", "function", "wrong"),
     [

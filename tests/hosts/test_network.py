@@ -137,7 +137,7 @@ def test_power_off_ends_every_process_and_keeps_the_disk() -> None:
         assert a.run(boot_id) != first
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_nothing_outlives_a_test_that_is_killed() -> None:
     """Neither processes nor namespaces: there is nobody left to remove them."""
     program = """if True:

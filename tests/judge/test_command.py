@@ -172,6 +172,7 @@ def test_a_programs_text_stays_text(language, capsys):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
 def test_an_ended_judge_leaves_no_process_and_no_file_of_an_earlier_run(number, tmp_path):
     detach = ", start_new_session=True" * (number != signal.SIGKILL)
@@ -193,7 +194,7 @@ def test_an_ended_judge_leaves_no_process_and_no_file_of_an_earlier_run(number, 
     assert sorted(path.name for path in Path("judge-runs").rglob("*")) == ["9-random", "notes.txt"]
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_all_goes_on_after_a_failure_and_keeps_each_stages_files(judged):
     document = judged(node_with("answers_at_once"), "--all", "--stage", "3", "--stage", "2")
     assert [(one["number"], one["verdict"]) for one in document["stages"]] == [

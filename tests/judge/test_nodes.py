@@ -105,6 +105,7 @@ def marks_of(mistake):
         yield pytest.mark.needs("linux")
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("name", [pytest.param(name, marks=[*marks_of(name)]) for name in MISTAKES])
 def test_a_mistake_fails_its_stage_with_its_rule(name, decided):
     stage_name, rule, traits, also, says = MISTAKES[name]

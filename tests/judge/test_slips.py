@@ -89,6 +89,7 @@ def slipped(name, pattern, replacement):
     return program(re.sub(pattern, replacement, solution(name), count=1))
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("name", SOLUTIONS)
 def test_a_solution_passes_all_stages(name):
     verdicts = [stage["verdict"] for stage in simulate(program(solution(name)), STAGES)]

@@ -110,6 +110,7 @@ def apply_in_batches(replica, payloads, rng):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(4)
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(n, marks=pytest.mark.thorough) for n in (1, 2, 3))]
 )

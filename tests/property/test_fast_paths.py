@@ -260,6 +260,7 @@ def some_value(rng, hint):
     return record
 
 
+@pytest.mark.ci_cases(4)
 @pytest.mark.parametrize("hint", PLAIN_RECORDS + NOT_PLAIN_RECORDS + OTHERS, ids=str)
 def test_values_are_encoded_and_loaded_as_by_the_general_codec(hint):
     rng, legacy = random.Random(1), Codec(hint)
@@ -444,6 +445,7 @@ def test_a_plain_call_is_encoded_as_any_other():
     assert seen == newest_methods(Methods).keys() - {"record"}
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("level", [5, 7, NEWEST.number])
 def test_a_plain_call_runs_as_any_other_even_if_it_is_damaged(level, monkeypatch):
     rng, ctx = random.Random(level), Ctx(1, 1, 1)

@@ -101,7 +101,7 @@ def append_frame(twins, rng, sequences):
 
 
 @pytest.mark.slow
-@pytest.mark.ci_cases(6)
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize("level", range(1, NEWEST.number + 1))
 def test_a_mixed_log_may_be_cut_anywhere(level, seed):

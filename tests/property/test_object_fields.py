@@ -50,6 +50,7 @@ class Collections(zraft.Replicated):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize(
     ("seed", "level"), [(0, 1), (1, 1), (2, 1), (3, 1), (4, 5), (5, 6), (6, 8)]
 )

@@ -232,6 +232,7 @@ def edited(text):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize(
     ("parse", "render", "clean"),
     [

@@ -49,6 +49,7 @@ class Listener:
         )
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     "seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.thorough) for seed in range(3, 15))]
 )

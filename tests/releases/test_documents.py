@@ -21,7 +21,7 @@ from tests.releases.programs import (
 )
 from tests.releases.spelled import FILES, shown_in, user_docs
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.needs("history")]
+pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("history")]
 
 HISTORY = "{:process 0 :type :invoke :f :write :value 1}\n{:process 0 :type :ok :f :write :value 1}"
 TXN = "if\nversion a > 0\nthen\nput t 1\nget a\nscan a\nif\nthen\ndelete b\nend"

@@ -186,14 +186,8 @@ def releases_from(level):
     ]
 
 
-def kinds_in_ci(release, kinds):
-    """Return the kinds that CI opens. test_replicated_bytes.py replays a log of each level."""
-    if release == LAST:
-        return ["jobs", "all"]
-    if release == RELEASES[0]:
-        return ["store"]
-    # The last release without a verified digest, whose commands today's nodes must replay.
-    return kinds[-1:] if release.level == WITH_HOLDS - 1 else []
+IN_CI = {(RELEASES[0], "store"), (LAST, "jobs"), (LAST, "all")}
+"""What CI opens. For the levels in between, test_replicated_bytes.py replays a log of each."""
 
 
 def cases():
@@ -201,7 +195,7 @@ def cases():
         kinds = [kind for kind in MACHINES if kind not in LEVELS or release.level in LEVELS[kind]]
         for libraries, tier in LIBRARIES.items():
             for kind in kinds[-1:] if tier else kinds:  # the last kind has the most
-                marks = tier if kind in kinds_in_ci(release, kinds) else pytest.mark.thorough
+                marks = tier if (release, kind) in IN_CI else pytest.mark.thorough
                 name = f"{release}-{kind}-{libraries}"
                 yield pytest.param(release, kind, libraries, id=name, marks=marks)
 

@@ -123,6 +123,7 @@ def test_a_voter_that_gets_only_heartbeats_is_reported_until_it_catches_up(site)
     assert "voters  1 more may fail" in site.run(recipe("Check the cluster"))[0]
 
 
+@pytest.mark.thorough
 def test_the_recipes_that_read_disks_reach_all_hosts(site):
     meta, wal = site.run(recipe("Look at a node's disk: `node inspect`"))
     assert "voters n1 n2 n3" in meta

@@ -76,6 +76,7 @@ CHEAPER_SEEDS = {"worker": 5417, "members": 1742, "turn-stalls": 1594}
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(4)
 @pytest.mark.parametrize("time_s", [4, pytest.param(TIME_S, marks=pytest.mark.thorough)])
 @pytest.mark.parametrize("feature", FEATURES)
 def test_a_world_with_the_feature_holds(feature: str, time_s: float) -> None:
@@ -103,6 +104,7 @@ def test_many_seeds_hold_and_reach_every_situation() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("flags", "exit_code"),
     [

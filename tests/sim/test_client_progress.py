@@ -17,13 +17,13 @@ BUGS = {
 
 
 @pytest.mark.slow
-@pytest.mark.ci_cases(3)
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", range(10))
 def test_the_client_keeps_both_rules(seed):
     assert run_seed(seed, time_s=TIME_S, world=WORLD).violations == []
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_a_few_worlds_reach_every_situation():
     reach(required(WORLD), named(WORLD), time_s=TIME_S)
 
@@ -75,6 +75,7 @@ def slow_world(**delays):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     "delays", [{"sync_us": 1333 * MS}, {"latency_us": 200 * MS}], ids=["disks", "links"]
 )

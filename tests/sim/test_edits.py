@@ -323,7 +323,7 @@ def play_without_a_bug(scene):
     scene()
 
 
-@pytest.mark.ci_cases(6)
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("bug", BUGS)
 def test_each_rule_is_needed(bug):
     scene, complaint = BUGS[bug]
@@ -360,6 +360,7 @@ def test_a_power_cut_excuses_no_result_that_its_member_has_settled_again():
             run(shop.world, 4000)
 
 
+@pytest.mark.thorough
 def test_a_leader_that_starts_without_a_voter_waits_for_it_only_once():
     shop = Shop(think_us=MS, timeout_ms=500)
     shop.do(shop.user.keep_down(shop.other))

@@ -19,7 +19,7 @@ SEED, TIME_S = 2, 2.0
 WORLD = "snapshots,sessions"
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     "machine", ["tests.support.wrong_machines:ManyTypes", "examples.bank:Bank"]
 )
@@ -50,7 +50,7 @@ def test_a_mistake_is_found_and_named(kind: str, said: str) -> None:
     assert re.search(said, "".join(outcome.violations))
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_classes_beside_the_store_are_simulated_together(capsys):
     sound = "tests.support.shop:Shop tests.support.shop:Jobs"
     outcome = run_seed(SEED, time_s=TIME_S / 2, nodes=3, world=WORLD, objects=sound)
@@ -72,7 +72,7 @@ def test_the_printed_command_replays_the_failure(capsys: pytest.CaptureFixture[s
     assert (again["violations"], again["trace_hash"]) == (first["violations"], first["trace_hash"])
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_an_upgrade_to_level_6_repeats_the_schema_and_holds_commands_for_it(monkeypatch):
     """Seeds start a user's class at the newest level, so only this world runs the upgrade."""
     machine = "tests.support.wrong_machines:ManyTypes"

@@ -33,8 +33,7 @@ def test_a_few_worlds_reach_every_situation():
     reach(required("users"), KILLS, time_s=TIME_S)
 
 
-@pytest.mark.slow
-@pytest.mark.ci_cases(2)
+@pytest.mark.thorough
 @pytest.mark.parametrize("bug", BUGS)
 def test_the_planted_bug_is_found(bug):
     world = BACK_ALONE if "its log ends" in BUGS[bug] else KILLS

@@ -254,7 +254,7 @@ SEARCHED = {
 
 
 @pytest.mark.slow
-@pytest.mark.ci_cases(8)
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("bug", SEARCHED)
 def test_random_search_finds_the_planted_bug(bug: str) -> None:
     """A violation names a property, not a crash."""
@@ -301,6 +301,7 @@ def test_directed_scene_finds_the_planted_bug(bug: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("bug", WITNESSED)
 def test_a_deposed_leader_shows_the_planted_bug(bug):
     """Only with the bug does the client accept a value that has been overwritten."""
@@ -433,7 +434,7 @@ def stall_a_follower(kind):
     return world.scene.marks.counts
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.parametrize("kind", ["full", "quick"])
 @pytest.mark.parametrize("bug", sorted(STALLS))
 def test_a_stalled_follower_shows_the_planted_bug(bug, kind):
@@ -457,7 +458,7 @@ def hint_at_a_leader_that_is_back():
     return world.scene.marks.counts
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.parametrize("bug", sorted(HINTS))
 def test_an_outdated_hint_shows_the_planted_bug(bug):
     assert hint_at_a_leader_that_is_back()["hint_outdated"] == 1
@@ -484,16 +485,14 @@ def small_store(seed):
     )
 
 
-@pytest.mark.slow
-@pytest.mark.ci_cases(2)
+@pytest.mark.thorough
 @pytest.mark.parametrize("bug", STORE)
 def test_the_judge_of_the_store_finds_the_planted_bug(bug: str) -> None:
     """It names the rule that the bug breaks, in a world that is sound without it."""
     find_bug(bug, small_store, f"the store:.* ({STORE[bug]}), revision", time_s=TIME_S)
 
 
-@pytest.mark.slow
-@pytest.mark.ci_cases(1)
+@pytest.mark.thorough
 @pytest.mark.parametrize("bug", RECOVERY)
 def test_the_last_phase_finds_the_planted_bug(bug):
     """It names what does not recover, in a world that is sound without the bug."""

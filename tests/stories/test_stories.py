@@ -23,7 +23,7 @@ def sample():
 
 
 @pytest.mark.slow
-@pytest.mark.ci_cases(20)
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("series", sample(), ids=str)
 def test_the_verdicts_are_the_pinned_ones(series):
     assert search.complaint(series, search.play(series), PINNED) is None
@@ -48,6 +48,7 @@ WITHOUT_A_RULE = {
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("name", WITHOUT_A_RULE)
 def test_without_one_of_its_rules_the_guarantee_breaks(name):
     series = BY_NAME[name]
@@ -58,6 +59,7 @@ def test_without_one_of_its_rules_the_guarantee_breaks(name):
     assert "breaks the guarantee" in search.complaint(series, verdicts, PINNED)
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     "seeds",
     [
@@ -71,7 +73,7 @@ def test_no_random_story_changes_a_result(mode, seeds):
     assert {seed: one for seed, one in verdicts.items() if one in shuffle.FAILURES} == {}
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_random_stories_find_a_vote_that_is_not_recorded():
     with patched(PLANTED_BUGS["vote-not-recorded"].patches):
         assert any(shuffle.Shuffle("aimed", seed).play() == "changed" for seed in range(20))

@@ -12,8 +12,6 @@ ROOT = Path(__file__).parents[2]
 VITAL = (
     "tests/apps/test_layouts.py::test_the_project_of_the_guide",
     "tests/apps/test_own_tests.py::test_zraft_run_",
-    "tests/apps/test_upgrades.py::test_a_node_has_the_build_that_it_had[gevent]",
-    "tests/apps/test_upgrades.py::test_an_upgrade_names_",
     (
         "tests/apps/test_web_servers.py"
         "::test_a_worker_that_is_killed_in_a_transaction_fails_no_other_request[django]"
@@ -26,11 +24,8 @@ VITAL = (
     "tests/cluster/lifecycle/test_deploy.py::test_a_deploy_repairs_the_node_",
     "tests/cluster/sqlite/test_faults.py::test_the_death_of_a_leader_",
     "tests/cluster/sqlite/test_faults.py::test_a_paused_writer_",
-    "tests/cluster/sqlite/test_faults.py::test_an_interrupt_",
     "tests/cluster/sqlite/test_faults.py::test_a_commit_whose_replies_are_all_lost_",
-    "tests/cluster/sqlite/test_faults.py::test_a_backup_under_load_",
     "tests/hosts/test_sqlite.py::test_transfers_go_on_",
-    "tests/releases/test_sqlite_stamps.py",
     "tests/etcd/test_same_as_etcd.py::test_answers_and_events_are_those_of_etcd[0]",
 )
 """How the ids of the tests begin that CI always runs, whatever they cost."""
@@ -45,25 +40,22 @@ SAMPLE = (
     "tests/cluster/state/test_databases.py::test_it_is_added_to_a_running_store_",
     "tests/cluster/tools/test_tutorial.py::test_the_everyday_calls_",
     "tests/cluster/versions/test_upgrade.py::test_a_rolling_upgrade_with_a_class_",
-    "tests/cluster/versions/test_wheel.py::test_the_four_ways_in[wheel]",
+    "tests/cluster/versions/test_wheel.py::test_the_wheel_has_",
     "tests/deploy/test_containers.py::test_three_pods_are_a_cluster_",
     (
         "tests/explore/test_planted_bugs.py"
         "::test_the_bug_is_found_and_its_counterexample_replays[no-up-to-date-check]"
     ),
     "tests/hosts/test_birth_and_joins.py::test_three_commands_make_a_cluster_",
-    "tests/judge/test_nodes.py::test_a_sound_node_passes_all_stages[paper]",
     "tests/page/test_page.py::test_the_picture_cannot_lie[20]",
     (
         "tests/property/test_applied_batches.py"
         "::test_runs_equal_single_entries_and_the_release[KV-1-1]"
     ),
     "tests/runbook/test_lost_hosts.py::test_one_survivor_of_three_",
-    "tests/sim/test_determinism.py::test_keeping_more_steps_",
-    "tests/stories/test_releases.py::test_no_row_is_wrong[True-rolling-1]",
     "tests/unit/storage/test_wal_damage.py::test_one_changed_byte_of_the_last_batch_",
 )
-"""The same for one cheap thorough test of each other area."""
+"""The same for one cheap thorough test of most other areas."""
 
 
 def mark_other_cases(items: list[pytest.Item]) -> None:

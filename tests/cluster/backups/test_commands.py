@@ -53,7 +53,7 @@ def test_a_lost_cluster_comes_back_from_s3(s3, tmp_path):
         zraft.run("cluster", "down", "--purge", "--yes", "-C", "again")
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.needs("seaweedfs")
 def test_rule_16_a_listing_of_several_pages_is_whole_and_can_be_deleted(s3):
     bucket, chain = open_destination(f"s3://{BUCKET}/pages"), f"20270101T000000.000Z-{1:016}-{2:08}"
@@ -70,6 +70,7 @@ def test_rule_16_a_listing_of_several_pages_is_whole_and_can_be_deleted(s3):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(1)
 @pytest.mark.needs("seaweedfs")
 @pytest.mark.parametrize(
     ("bucket", "variables", "why"),

@@ -203,6 +203,7 @@ def disks_put_back(live, old):
     live.bring_up()
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("writes", "reason"), [(0, "gone back"), (5, "another history")])
 def test_rule_2_a_cluster_whose_disks_were_put_back_ends_the_chain(dest, time, writes, reason):
     with live_cluster(1, settings=STEADY) as live, driven(live, dest, time) as copy:
@@ -254,6 +255,7 @@ def test_rule_3_a_listing_replaces_compacted_changes(live, kv, dest, time, monke
     assert_is_current(live, dest)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("is_witnessed", [False, True])
 def test_rule_3_a_listing_does_not_join_two_histories(dest, time, monkeypatch, is_witnessed):
     if is_witnessed:  # as if the hosts' memory was put back too
@@ -486,6 +488,7 @@ def test_rule_6_a_class_or_another_machine_ends_the_follower(live, dest, time, m
     assert [len(chain.files) for chain in chains_in(Folder(dest).paths())] == [1]
 
 
+@pytest.mark.thorough
 def test_rule_6_full_backups_have_a_class(dest, time, monkeypatch):
     (dest.parent / "tallies.py").write_text(
         "import zraft\n"
@@ -666,6 +669,7 @@ def test_rule_11_a_time_within_a_long_gap_is_refused(kv, copy, dest):
         fetch(dest, before_us=1000 * copy.first.time_ms)
 
 
+@pytest.mark.thorough
 def test_rule_12_a_cluster_that_replaced_the_lost_one_is_not_fetched_unasked(dest, time):
     with live_cluster(1, settings=STEADY) as live, driven(live, dest, time) as copy:
         with client_of(live) as client:

@@ -121,7 +121,7 @@ def test_up_again_says_so_and_changes_nothing(zraft: Shell) -> None:
     }
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_status_is_for_people_and_for_scripts(zraft: Shell) -> None:
     """The table names every node; --field prints one scalar; --exit-code is 0 when all is well."""
     text = zraft.run("cluster", "status", "--exit-code").stdout.decode()
@@ -147,7 +147,7 @@ def test_logs_wait_sees_the_next_election(zraft: Shell) -> None:
     assert zraft.error(*won, "--timeout", "10ms", expect=6)["code"] == "not_seen"
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_values_go_in_and_out_byte_for_byte(zraft: Shell) -> None:
     """Binary through stdin and stdout; the value only, and a newline unless raw."""
     value = bytes(range(256))
@@ -254,7 +254,7 @@ def test_other_term_acts_on_nobody(zraft: Shell) -> None:
     assert zraft.json("cluster", "status")["quorum"]["have"] == 3
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_without_a_quorum_nothing_is_answered_and_the_reason_is_said(zraft: Shell) -> None:
     """Exit 6 and 11, and how many nodes answer; afterwards everything comes back."""
     zraft.run("node", "kill", "followers")
@@ -298,7 +298,7 @@ def test_isolated_leader_disagrees_and_is_refused(zraft: Shell) -> None:
     zraft.run("kv", "get", "lost", expect=4)
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_followed_logs_survive_a_restart_and_keep_the_order(zraft: Shell) -> None:
     """`logs tail -f --json`: valid lines, no receive before its send, the restarted node again."""
     with zraft.background("logs", "tail", "-f", "--json", "--heartbeats", "-n", "0") as tail:

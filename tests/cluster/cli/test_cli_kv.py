@@ -173,7 +173,7 @@ def test_an_export_follows_a_key_whose_ttl_was_refreshed_meanwhile(zraft, client
     assert client.kv.get("refreshed") == b"old"
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_a_stale_export_needs_no_quorum():
     with (
         live_cluster(3, settings=STEADY) as live,
@@ -254,7 +254,7 @@ def test_a_watch_begins_with_the_present_values_and_misses_nothing(zraft, live, 
     assert zraft("kv", "watch", "--once", "--timeout", "0.3s", expect=6).stdout == b""
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_a_watch_ends_with_its_reader_although_nothing_changes(zraft, live, client):
     client.kv.put("w/a", "1")
     with Shell(live).background("kv", "watch", "w/", "--initial") as watch:

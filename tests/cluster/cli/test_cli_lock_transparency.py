@@ -78,6 +78,7 @@ def started(environ, *arguments):
 # What the command inherits
 
 
+@pytest.mark.ci_cases(4)
 @pytest.mark.parametrize(
     "script",
     [
@@ -111,6 +112,7 @@ def test_name_and_owner_may_be_any_bytes_and_never_steer_the_terminal(environ):
     assert b"\x1b" not in done.stderr
 
 
+@pytest.mark.thorough
 def test_command_runs_although_zraft_cannot_say_that_it_waits(environ, client):
     reader, writer = os.pipe()
     os.close(reader)
@@ -138,6 +140,7 @@ def test_each_signal_is_passed_on_once_also_if_it_was_sent_to_the_group(environ)
         assert holder.returncode == 0
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGQUIT])
 def test_signal_ends_a_waiter_and_takes_it_out_of_the_line(environ, client, number):
     with client.lock("ended"), started(environ, "lock", "ended", "--", "true") as waiter:
@@ -152,6 +155,7 @@ def test_command_that_ignores_sigterm_ends_when_zraft_is_killed(environ):
     wait_until_gone(int(bash(environ, f"trap '' TERM; {wrapped}").stdout))
 
 
+@pytest.mark.thorough
 def test_elect_starts_its_command_again_after_a_deleted_key_and_an_outage(environ, cluster, client):
     command = ["sh", "-c", "echo $$ $ZRAFT_LOCK_KEY; exec sleep 600"]
     with started(environ, "elect", "again", "--ttl", "2s", "--", *command) as candidate:
@@ -167,6 +171,7 @@ def test_elect_starts_its_command_again_after_a_deleted_key_and_an_outage(enviro
         assert candidate.wait(PATIENCE_S) == 128 + signal.SIGTERM
 
 
+@pytest.mark.ci_cases(4)
 @pytest.mark.parametrize("noun", ["lock", "elect"])
 @pytest.mark.parametrize(("mode", "code"), [(None, 2), (0o644, 2), (0o755, 126)])
 def test_exit_code_for_a_command_that_cannot_run(environ, tmp_path, noun, mode, code):
@@ -191,6 +196,7 @@ def test_command_that_is_removed_during_the_wait_gives_126(environ, client, tmp_
             assert waiter.wait(PATIENCE_S) == 126
 
 
+@pytest.mark.thorough
 def test_elect_that_was_told_to_end_does_not_run_again(environ, client):
     script = "trap 'echo ending' TERM; echo $ZRAFT_LOCK_KEY; while :; do sleep 0.1; done"
     with started(environ, "elect", "ending", "--", "sh", "-c", script) as candidate:
@@ -201,6 +207,7 @@ def test_elect_that_was_told_to_end_does_not_run_again(environ, client):
         assert candidate.wait(PATIENCE_S) == 7
 
 
+@pytest.mark.thorough
 def test_waiting_commands_outlast_an_outage(environ, cluster, client):
     with (
         client.lock("long", ttl=600),
@@ -319,6 +326,7 @@ def suspend(terminal, name, ttl):
     return int(pid), key
 
 
+@pytest.mark.thorough
 def test_suspended_command_keeps_its_lock_for_longer_than_the_ttl(terminal, client):
     _, key = suspend(terminal, "suspended", "3s")
     clock.pause(4500)

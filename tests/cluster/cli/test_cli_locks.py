@@ -85,6 +85,7 @@ def test_command_has_the_lock_and_its_token_and_decides_the_exit_code(one: BareN
     assert int(again.stdout) > token
 
 
+@pytest.mark.thorough
 def test_command_and_its_children_are_stopped_when_the_lock_cannot_be_renewed(
     one: BareNodes,
 ) -> None:
@@ -99,6 +100,7 @@ def test_command_and_its_children_are_stopped_when_the_lock_cannot_be_renewed(
         wait_until_gone(child)
 
 
+@pytest.mark.thorough
 def test_next_machine_leads_when_a_leader_is_killed(one: BareNodes) -> None:
     """Its command ends with it, and does not go on beside the new leader's."""
     command = ["--ttl", "2s", "--", "sh", "-c", "echo $$ $ZRAFT_LOCK_TOKEN; exec sleep 600"]
@@ -135,6 +137,7 @@ def test_mistakes_are_reported_before_waiting(one: BareNodes) -> None:
     assert "before --: y" in run(one, "lock", "x", "y", "--", "true", expect=2).stderr
 
 
+@pytest.mark.thorough
 def test_watch_without_a_prefix_runs_a_command(one: BareNodes) -> None:
     """What follows `--` is the command, also if the argument before it is missing."""
     with zraft.Client("c", environ=environ_of(one)) as client:

@@ -109,6 +109,7 @@ def test_an_earlier_state_names_its_commits_and_overwrites_no_file_unasked(zraft
         assert db.execute("SELECT * FROM t").fetchall() == [(1,)]
 
 
+@pytest.mark.thorough
 def test_a_listed_commit_is_shown_and_then_undone_once(zraft):
     shell, undo = (partial(zraft, "sqlite", verb, "erred") for verb in ("shell", "undo"))
     assert 'no database "erred"' in undo(expect=4)
@@ -204,6 +205,7 @@ def test_without_a_terminal_a_long_transfer_writes_lines_of_progress(
         assert f"{verb}ed 4096 bytes of 8192 bytes" in done.stderr.decode()
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("end", "encoding"), [("\n", "utf-8"), ("\r\n", "utf-16")])
 def test_a_dump_loads_exactly(zraft, end, encoding):
     text, name = "a;\r\n.quit\r-- 'größe'\n", f"dump-{encoding}"
@@ -274,6 +276,7 @@ def prompt(environ, name):
         os.close(theirs)
 
 
+@pytest.mark.thorough
 def test_the_prompt_outlives_errors_and_ctrl_c_and_gives_its_turn_back(zraft, environ):
     endless = "WITH RECURSIVE n AS (SELECT 1 UNION ALL SELECT 1 FROM n) SELECT count(*) FROM n;\n"
     with prompt({**environ, "TERM": "xterm"}, "typed") as (process, type_):
@@ -289,6 +292,7 @@ def test_the_prompt_outlives_errors_and_ctrl_c_and_gives_its_turn_back(zraft, en
     assert rows(zraft, "typed", "SELECT * FROM t") == []
 
 
+@pytest.mark.thorough
 def test_without_apsw_help_and_zraft_sql_work_and_each_verb_says_what_to_install(environ):
     def run(*words):
         program = [sys.executable, "-c", WITHOUT_APSW, *words]
@@ -320,6 +324,7 @@ def test_no_node_and_no_other_command_tries_to_import_apsw(tmp_path):
         assert (tmp_path / "apsw.py.imported").exists()
 
 
+@pytest.mark.thorough
 def test_a_user_who_may_read_one_database_sees_only_that(zraft, live, environ, tmp_path):
     zraft("sqlite", "shell", "own", "CREATE TABLE t AS SELECT 1")
     zraft("role", "add", "reader")

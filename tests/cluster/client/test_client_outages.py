@@ -35,6 +35,7 @@ def cluster(shared):
     shared.up().close()  # its connections
 
 
+@pytest.mark.thorough
 def test_a_watch_keeps_its_deadline_during_an_outage(cluster):
     """The client's timeout is far away."""
     cluster.kill("n1")
@@ -46,6 +47,7 @@ def test_a_watch_keeps_its_deadline_during_an_outage(cluster):
         assert clock.now_ms() - began_ms < 50_000
 
 
+@pytest.mark.thorough
 def test_only_a_watch_that_keeps_waiting_outlasts_an_outage(cluster):
     async def scene():
         async with cluster.async_client(timeout=20) as client:
@@ -66,6 +68,7 @@ def test_only_a_watch_that_keeps_waiting_outlasts_an_outage(cluster):
     asyncio.run(scene())
 
 
+@pytest.mark.thorough
 def test_a_watch_ignores_an_outage_that_ends_while_its_program_is_busy(cluster):
     with cluster.client(timeout=20) as client:
         changes = client.kv.changes("k", at="n1")
@@ -79,6 +82,7 @@ def test_a_watch_ignores_an_outage_that_ends_while_its_program_is_busy(cluster):
             list(changes)
 
 
+@pytest.mark.thorough
 def test_an_asyncio_watch_ignores_an_outage_that_ends_while_its_program_is_busy(cluster):
     async def scene():
         async with cluster.async_client(timeout=20) as client:
@@ -92,6 +96,7 @@ def test_an_asyncio_watch_ignores_an_outage_that_ends_while_its_program_is_busy(
     asyncio.run(scene())
 
 
+@pytest.mark.thorough
 def test_a_watch_survives_sigstop(cluster):
     environ = {**cluster.environ, "ZRAFT_CLUSTER": cluster.name}
     words = [sys.executable, "-c", WATCHER]

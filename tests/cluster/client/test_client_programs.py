@@ -121,6 +121,7 @@ def test_a_dropped_cache_stops_watching(run):
     """)
 
 
+@pytest.mark.ci_cases(1)
 @anyhow
 def test_handlers_at_exit_can_hold_locks(run, patch):
     program = """
@@ -154,6 +155,7 @@ def test_a_client_can_be_closed_while_python_shuts_down(run):
     """)
 
 
+@pytest.mark.thorough
 @anyhow
 def test_closed_clients_leave_no_thread_and_no_descriptor(run, patch):
     program = """
@@ -175,6 +177,7 @@ def test_closed_clients_leave_no_thread_and_no_descriptor(run, patch):
 # Forks
 
 
+@pytest.mark.ci_cases(1)
 @anyhow
 @pytest.mark.portable
 def test_a_cache_follows_the_store_in_a_fork_and_in_its_parent(run, patch):
@@ -204,6 +207,7 @@ def test_a_cache_follows_the_store_in_a_fork_and_in_its_parent(run, patch):
     run(program, patch)
 
 
+@pytest.mark.thorough
 @anyhow
 def test_a_fork_that_exits_or_drops_its_client_leaves_the_parent_alone(run, patch):
     program = """
@@ -234,6 +238,7 @@ def test_a_fork_that_exits_or_drops_its_client_leaves_the_parent_alone(run, patc
     assert run(program, patch) == "stopped at exit: True\n"
 
 
+@pytest.mark.thorough
 def test_a_fork_beside_a_thread_prints_nothing_in_a_program_without_logging(cluster):
     program = """
         import os, threading, warnings, zraft
@@ -255,6 +260,7 @@ def test_a_fork_beside_a_thread_prints_nothing_in_a_program_without_logging(clus
     assert (done.returncode, done.stderr) == (0, "")
 
 
+@pytest.mark.thorough
 def test_a_fork_waits_for_the_modules_that_another_thread_imports(run):
     run("""
         import warnings; warnings.simplefilter("ignore", DeprecationWarning)
@@ -279,6 +285,7 @@ def test_a_fork_waits_for_the_modules_that_another_thread_imports(run):
     """)
 
 
+@pytest.mark.thorough
 def test_a_client_can_be_closed_after_python_has_frozen_a_thread_inside_it(run):
     run("""
         class Service:
@@ -320,6 +327,7 @@ def test_a_cache_outlives_its_event_loop(run, cancels):
 # Greenlets
 
 
+@pytest.mark.thorough
 @green
 @pytest.mark.portable
 def test_greenlets_share_a_client_and_a_lock(run, patch):
@@ -384,6 +392,7 @@ def test_a_greenlet_that_is_killed_does_not_disturb_the_others(run):
     run(program, "gevent")
 
 
+@pytest.mark.ci_cases(1)
 @anyhow
 def test_the_lookup_of_host_names_lets_no_greenlet_into_a_step(run, patch, by_name):
     """Each one that found the client in a step would get connections of its own."""

@@ -203,6 +203,7 @@ def test_a_host_with_a_new_secret_key_invalidates_for_one_with_the_old(process, 
     assert process().get("session") is None
 
 
+@pytest.mark.thorough
 def test_small_values_take_one_request_and_get_many_waits_for_none_singly(
     process, client, monkeypatch
 ):
@@ -232,6 +233,7 @@ def test_a_value_that_is_too_large_takes_the_old_one_along(process):
     assert cache.get_many(["key", "other"]) == {"other": 1}
 
 
+@pytest.mark.thorough
 def test_in_a_full_store_invalidation_pages_and_counters_go_on(process):
     small = zraft.start(nodes=1, settings={"store": {"max_bytes": MIB}})
     with small, small.client(timeout=60) as client:
@@ -249,6 +251,7 @@ def test_in_a_full_store_invalidation_pages_and_counters_go_on(process):
         assert cache.get_or_set("n", 0) == 1
 
 
+@pytest.mark.thorough
 def test_pages_push_out_neither_a_counter_nor_a_session(process, client):
     cache = process()
     cache.set_many({"n": 1, "session": {"user": 7}})
@@ -261,6 +264,7 @@ def test_pages_push_out_neither_a_counter_nor_a_session(process, client):
     assert client.kv.get("django-cache/default/entries/foreign") is None
 
 
+@pytest.mark.thorough
 def test_the_budget_holds_at_whichever_request_a_writer_dies(process, client, monkeypatch):
     chance, call, left = random.Random(1), client.call, None
 
@@ -285,6 +289,7 @@ def test_the_budget_holds_at_whichever_request_a_writer_dies(process, client, mo
     assert written_bytes > 2 * MIB
 
 
+@pytest.mark.thorough
 def test_rivals_with_the_largest_values_all_get_room(process, client):
     def write(number):
         cache = process()
@@ -307,6 +312,7 @@ def test_a_lower_budget_and_a_deleted_counter_take_effect(process, client):
     assert stored_bytes(client) <= MIB
 
 
+@pytest.mark.thorough
 def test_no_write_sweeps_more_than_one_page_of_many(process, client, monkeypatch):
     cache = process(4 * MIB)
     cache.set("n", 1, None)

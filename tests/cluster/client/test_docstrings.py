@@ -101,7 +101,7 @@ def compiled_examples(kinds):
 
 
 @pytest.mark.cluster
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_the_examples_of_the_blocking_client_run(cluster):
     with cluster.client(timeout=60) as client:
         for code in compiled_examples([*BLOCKING, *TRANSACTIONS]):

@@ -168,7 +168,7 @@ def test_threads_that_share_a_semaphore_are_told_that_they_get_one_slot(client):
         assert caught[0].filename == __file__
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_the_shortest_write_survives_a_lost_reply(either):
     with zraft.start(nodes=1, settings=STEADY) as cluster:
         client = either.client(cluster.name)
@@ -287,7 +287,7 @@ def outlive_a_lease(client, ttl):
     until(lambda: client.kv.lease(lease).facts is None)
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.parametrize("kind", ["Client", "AsyncClient"])
 def test_a_stopping_job_leads_until_its_timeout(cluster, client, kind):
     began, is_told, may_end = make_event(), make_event(), make_event()

@@ -127,7 +127,8 @@ def points_of(call, **options):
     return counter.points
 
 
-@pytest.mark.parametrize("once", [False, pytest.param(True, marks=pytest.mark.thorough)])
+@pytest.mark.thorough
+@pytest.mark.parametrize("once", [False, True])
 def test_an_exception_at_any_point_arrives_and_damages_no_write(cluster, once):
     with zraft.Client(**cluster, once=once) as client:
         calls, raised = Calls(client, f"any/{once}"), 0
@@ -154,6 +155,7 @@ def test_each_exception_at_each_point_of_a_connection_damages_no_write(cluster):
         assert calls.damaged_keys() == []
 
 
+@pytest.mark.thorough
 def test_a_client_that_is_interrupted_while_it_connects_works_and_closes(cluster):
     within, draws = ("zraft.client.net", "zraft.transport", "zmq"), random.Random(1)
 
@@ -166,6 +168,7 @@ def test_a_client_that_is_interrupted_while_it_connects_works_and_closes(cluster
         first_call(Handler(draws.choice(ERRORS)(), point, within))
 
 
+@pytest.mark.thorough
 def test_an_interrupted_repair_loses_no_other_request(cluster):
     def repair(handler):
         waiting = [client.submit(b"", Consistency.WRITE, flags=Flag.BARRIER) for _ in range(2)]
@@ -197,6 +200,7 @@ def test_a_second_exception_during_the_repair_damages_no_write(cluster, monkeypa
         assert calls.damaged_keys() == []
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("once", [False, True])
 def test_an_exception_in_an_event_loop_costs_no_later_call(cluster, once):
     """The loop only logs the exception of a callback, and that call may never learn its outcome."""

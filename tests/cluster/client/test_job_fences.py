@@ -58,6 +58,7 @@ def test_only_the_current_worker_of_a_job_can_run_a_command(either, cluster, kin
         leave(either, paused)
 
 
+@pytest.mark.thorough
 def test_blocking_and_asyncio_clients_share_a_schedule(cluster):
     async def run():
         async with cluster.async_client(timeout=PATIENCE_S) as client:

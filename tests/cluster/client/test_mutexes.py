@@ -49,7 +49,7 @@ def test_an_interrupted_inner_block_leaves_the_mutex_to_the_outer_one():
 
 
 @pytest.mark.cluster
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_no_interrupt_leaves_a_mutex_of_the_client_held():
     with live_cluster(1) as live, zraft.Client(live.cluster.name, environ=live.environ) as client:
         names = map(str, count())
@@ -82,7 +82,7 @@ def unguarded_jumps(code):
             yield from unguarded_jumps(inner)
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_no_loop_under_a_mutex_can_skip_its_release():
     root, blocks, found = Path(zraft.__file__).parent, 0, []
     for path in [*root.glob("client/**/*.py"), *root.glob("sqlite/**/*.py")]:

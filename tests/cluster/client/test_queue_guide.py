@@ -128,7 +128,7 @@ for name in "ada", "rolled-back", "grace":
 """
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_the_recipe_for_django(client, files):
     (site := files / "mysite").mkdir()
     (site / "settings.py").write_text(DJANGO_SETTINGS)
@@ -174,7 +174,7 @@ for name in "ada", "grace":
 """
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_the_recipe_for_flask_gives_each_job_its_session(client, files):
     (files / "shop.py").write_text(FLASK_SHOP)
     subprocess.run([sys.executable, "-c", FLASK_REQUESTS], check=True)

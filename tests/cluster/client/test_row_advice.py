@@ -36,6 +36,7 @@ class Rows(zraft.Database):
 OBJECTS = [Rows]
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("name", ["typed", "untyped", "written"])
 def test_the_error_advises_a_dict(client, name):
     method = getattr(client.proxy(Rows), name)

@@ -59,6 +59,7 @@ def test_both_kinds_of_flag_notice_a_fork(without_hooks, monkeypatch, advice):
     assert flag[0]
 
 
+@pytest.mark.thorough
 def test_a_fork_from_c_has_its_own_connections_sessions_and_caches(cluster, client, without_hooks):
     """The parent holds things with asyncio: Python cannot survive such a fork of a busy thread."""
     aio = cluster.async_client(timeout=PATIENCE_S)
@@ -124,10 +125,8 @@ def is_handled(call, handler, step):
     return next(steps) > step
 
 
-@pytest.mark.parametrize(
-    "is_new",
-    [False, pytest.param(True, marks=pytest.mark.thorough)],
-)
+@pytest.mark.thorough
+@pytest.mark.parametrize("is_new", [False, True])
 def test_close_at_any_point_of_a_call_closes_all_and_raises_only_own_errors(cluster, is_new):
     def closes_at(step):
         def call():
@@ -148,6 +147,7 @@ def test_close_at_any_point_of_a_call_closes_all_and_raises_only_own_errors(clus
     assert next(step for step in count() if not closes_at(step)) > 50
 
 
+@pytest.mark.thorough
 def test_a_handler_can_close_a_watch_at_any_point(client):
     for step in range(200):
         watch = client.kv.watch("quiet")
@@ -158,6 +158,7 @@ def test_a_handler_can_close_a_watch_at_any_point(client):
 # Frozen clocks
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("jump_s", [None, 1e9], ids=["before the lock", "under the lock"])
 def test_a_lock_is_renewed_while_the_clock_is_frozen(either, cluster, monkeypatch, jump_s):
     client, now = either.client(cluster.name, environ=cluster.environ), time.monotonic()

@@ -154,6 +154,7 @@ def test_commands_name_the_user_of_a_key(site):
     assert re.search(r"web +user:\d+ ", site.laptop.zraft("key", "list", "-C", "web"))
 
 
+@pytest.mark.thorough
 def test_a_revocation_ends_a_watch_a_waiting_lock_and_a_held_one(site):
     with site.tenant("c") as client:
         owner = zraft.Client(environ=site.host.environ, timeout=20)
@@ -199,6 +200,7 @@ def test_a_password_is_stored_as_a_hash_and_shown_nowhere(site):
     assert "$2a$" not in shown
 
 
+@pytest.mark.thorough
 def test_a_role_is_found_only_by_its_exact_name(site):
     site.owner("user add cased")
     site.owner("role add Till")
@@ -212,6 +214,7 @@ def test_a_role_is_found_only_by_its_exact_name(site):
     assert site.host.json("user", "show", "cased")["roles"] == ["Till"]
 
 
+@pytest.mark.thorough
 def test_a_name_with_a_space_and_a_password_that_is_not_utf_8_get_a_warning(site):
     def warnings(*words, stdin=b""):
         done = run_in_process(words, site.host.environ, stdin=stdin)
@@ -223,6 +226,7 @@ def test_a_name_with_a_space_and_a_password_that_is_not_utf_8_get_a_warning(site
     assert b"warning" not in warnings("user", "passwd", "h ", stdin="Kälte".encode())
 
 
+@pytest.mark.thorough
 def test_a_refusal_names_the_missing_right_and_the_logs_have_the_trail(site):
     with site.tenant("i") as client, site.client("viewer", "--role reader") as viewer:
         for node in "n1", "n2", "n3":  # two of them pass on the leader's note
@@ -241,6 +245,7 @@ def test_a_refusal_names_the_missing_right_and_the_logs_have_the_trail(site):
     assert "confidential" not in logs
 
 
+@pytest.mark.thorough
 def test_the_watch_of_a_revoked_key_gets_no_later_value(site):
     with (
         site.client("leaked", "--role client") as leaked,

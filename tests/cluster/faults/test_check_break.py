@@ -125,6 +125,7 @@ def test_a_stall_that_catches_an_earlier_sync_is_set_up_again(tmp_path, monkeypa
     assert len(stalls) >= 2
 
 
+@pytest.mark.thorough
 def test_an_interrupt_during_a_stalled_sync_leaves_nothing(place):
     arguments, environ = command(place, "--break", "reply-before-sync", "--control")
     with subprocess.Popen(arguments, env=environ, stderr=subprocess.PIPE, text=True) as process:

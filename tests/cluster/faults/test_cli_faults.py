@@ -94,6 +94,7 @@ def test_a_partition_is_said_shown_listed_replaced_and_healed(zraft: Shell) -> N
     assert zraft.error("fault", "heal", second, expect=4)["code"] == "not_found"
 
 
+@pytest.mark.thorough
 def test_bad_links_take_targets_rates_and_messages(zraft: Shell) -> None:
     """Each verb echoes its id, its links by name and its numbers; one kind is healed at a time."""
     drop = zraft.json(
@@ -123,6 +124,7 @@ def test_bad_links_take_targets_rates_and_messages(zraft: Shell) -> None:
     assert "nothing to heal" in zraft.run("fault", "heal", "--all").stdout.decode()
 
 
+@pytest.mark.thorough
 def test_invalid_input_is_refused_and_breaks_nothing(zraft: Shell) -> None:
     """Exit 2, with what to try; no active faults afterwards."""
     for words in NONSENSE:
@@ -131,6 +133,7 @@ def test_invalid_input_is_refused_and_breaks_nothing(zraft: Shell) -> None:
     assert zraft.json("fault", "list")["faults"] == []
 
 
+@pytest.mark.thorough
 def test_crash_points_are_listed_and_kill(zraft: Shell) -> None:
     """The armed node dies there, and the supervisor starts it again."""
     document = zraft.json("fault", "crash-at", "--list")
@@ -157,6 +160,7 @@ def test_crash_points_are_listed_and_kill(zraft: Shell) -> None:
         assert zraft.run("kv", "get", "a").stdout == b"b\n"
 
 
+@pytest.mark.thorough
 def test_a_cluster_may_refuse_faults(zraft: Shell) -> None:
     """`up --no-faults`: the verbs are refused with what to do, everything else is as ever."""
     zraft.environ = {**zraft.environ, "ZRAFT_CLUSTER": "calm"}

@@ -136,7 +136,7 @@ for url in os.environ["ETCDCTL_ENDPOINTS"].split(","):
     assert stdout.split() == ["200", "200"], stderr
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_sigterm_reaches_the_command_and_the_recording_is_kept(zraft_run):
     process = zraft_run("-n1", "--seed", "3", "--", *WAITS)
     assert process.stdout.readline() == "ready\n"
@@ -147,15 +147,10 @@ def test_sigterm_reaches_the_command_and_the_recording_is_kept(zraft_run):
     assert (Path(stderr.split()[-1]) / "logs" / "n1" / "log.jsonl").exists()
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     "script",
-    [
-        "true",
-        pytest.param(
-            f"{sys.executable} -m zraft node pause n1 >&2; trap '' TERM", marks=pytest.mark.thorough
-        ),
-    ],
+    ["true", f"{sys.executable} -m zraft node pause n1 >&2; trap '' TERM"],
     ids=["plain", "paused node, deaf command"],
 )
 def test_kill_9_leaves_nothing_running(zraft_run, place, script):  # noqa: F811
@@ -167,7 +162,7 @@ def test_kill_9_leaves_nothing_running(zraft_run, place, script):  # noqa: F811
     wait_until("nothing runs", lambda: not processes_in(place) or None, timeout_ms=60_000)
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.needs("linux")
 def test_the_command_reads_the_terminal_and_ctrl_c_ends_it(zraft_run):
     keyboard, terminal = pty.openpty()
@@ -184,7 +179,7 @@ def test_the_command_reads_the_terminal_and_ctrl_c_ends_it(zraft_run):
     assert "recording: " in stderr
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_a_command_that_cannot_be_started_gives_126(zraft_run, tmp_path):
     script = tmp_path / "script"
     script.write_text("#!/no/such/interpreter\n")

@@ -231,6 +231,7 @@ def test_a_fault_ends_with_its_owner_and_with_the_supervisor() -> None:
         live.converged()
 
 
+@pytest.mark.thorough
 def test_a_restarted_node_gets_the_faults_that_concern_it(borrow) -> None:
     """Its new process has them as soon as it serves; faults of others it does not have."""
     with borrow(live_cluster, 3) as live:

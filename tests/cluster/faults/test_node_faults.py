@@ -98,6 +98,7 @@ def test_a_node_that_a_fault_stops_advises_to_heal_it(live, client):
     live.cluster.faults.heal()
 
 
+@pytest.mark.thorough
 def test_a_start_that_a_slow_disk_blocks_names_the_fault(live):
     name = follower_of(live)
     live.cluster.act("kill", [name])
@@ -109,6 +110,7 @@ def test_a_start_that_a_slow_disk_blocks_names_the_fault(live):
     live.cluster.faults.heal()
 
 
+@pytest.mark.thorough
 def test_a_blocked_node_stops_cleanly_with_its_cluster():
     with live_cluster(1) as live, zraft.Client(live.cluster.name, environ=live.environ) as client:
         client.kv.put("x", "1")
@@ -118,6 +120,7 @@ def test_a_blocked_node_stops_cleanly_with_its_cluster():
         assert live.cluster.down().killed == []
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("words", "error"),
     [(["disk-full"], "No space left"), (["disk-error", "--on", "sync"], "Input/output error")],
@@ -139,6 +142,7 @@ def test_a_node_with_a_failing_disk_stays_down_until_it_is_healed(live, client, 
     assert client.kv.get("failing", consistency="stale", at=name) == error.encode()
 
 
+@pytest.mark.thorough
 @pytest.mark.local_paths
 def test_the_next_supervisor_knows_a_disk_fault_and_ends_it_on_time(live, client):
     name = follower_of(live)
@@ -150,6 +154,7 @@ def test_the_next_supervisor_knows_a_disk_fault_and_ends_it_on_time(live, client
     row_once(live, name, "running")
 
 
+@pytest.mark.thorough
 def test_a_clock_runs_fast_and_its_jump_makes_a_leader_end_leases_early(live, client):
     with zraft.Client(live.cluster.name, environ=live.environ) as holder:
         holder.kv.put("leased", "1", ttl=600)
@@ -243,6 +248,7 @@ def test_a_node_with_a_rotten_log_refuses_to_start_and_replace_heals_the_cluster
             assert client.kv.get("kept", consistency="stale", at="n1") == b"1"
 
 
+@pytest.mark.thorough
 def test_rot_needs_a_confirmation_and_is_listed_counted_and_healed(live, client):
     faults, name = live.cluster.faults, follower_of(live)
     client.kv.put("rot", b"x" * 100_000)  # so the first flip leaves intact batches for the second

@@ -129,6 +129,7 @@ def test_an_invalid_control_request_gets_an_answer(one: BareNodes) -> None:
 # ---------------------------------------------------------------------------- control and faults
 
 
+@pytest.mark.thorough
 def test_an_election_can_be_forced_and_leadership_given_up_by_hand(shared_three: BareNodes) -> None:
     """`campaign` ends the term: those who hear the leader refuse the one that stands, but its term
     makes the leader step down, and somebody leads a later one. `step-down` ends one, too."""
@@ -235,6 +236,7 @@ def resident_bytes(pid: int) -> int:
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * resource.getpagesize()
 
 
+@pytest.mark.thorough
 @pytest.mark.needs("linux")
 def test_idle_nodes_cost_little(shared_three: BareNodes) -> None:
     """Exact deadlines instead of ticks: an idle node wakes for heartbeats and for nothing else."""

@@ -114,6 +114,7 @@ def test_a_bug_in_the_io_costs_a_restart_and_stays_visible(tmp_path, crash_log):
         assert node_bugs(tmp_path) == ["n1 raised an exception; see logs/n1/log.jsonl"]
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("policy", "state", "crashes"),
     [({"crash_limit": 2}, "fatal", 2), ({"restart": False}, "down", 1)],
@@ -125,6 +126,7 @@ def test_the_restart_policy_holds_for_such_a_bug(tmp_path, crash_log, policy, st
         assert crash_log.read().count("KeyError") == crashes
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("statement", ["assert False", IN_THE_CORE])
 def test_doubt_about_the_state_keeps_a_node_down(tmp_path, statement):
     with buggy_node(tmp_path) as live:
@@ -132,6 +134,7 @@ def test_doubt_about_the_state_keeps_a_node_down(tmp_path, statement):
         assert after_crash(live, "fatal").restarts == 0
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(("statement", "state"), [(IN_IO, "running"), (IN_THE_CORE, "fatal")])
 def test_the_next_supervisor_judges_an_exit_that_none_saw(tmp_path, crash_log, statement, state):
     with buggy_node(tmp_path) as live:
@@ -145,6 +148,7 @@ def test_the_next_supervisor_judges_an_exit_that_none_saw(tmp_path, crash_log, s
         after_crash(live, state)
 
 
+@pytest.mark.thorough
 def test_a_bug_in_an_inner_turn_costs_a_restart_and_the_command_counts_once(tmp_path, crash_log):
     with buggy_node(tmp_path, has_database=True) as live:
         plant(tmp_path, "{}[1]", "inner")

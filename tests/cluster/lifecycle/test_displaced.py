@@ -163,7 +163,7 @@ def test_a_copy_of_a_host_leaves_the_other_hosts_alone():
         assert a.json("node", "start", "n2")["results"][0]["changed"]
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.parametrize("transport", ["ipc", "tcp"])
 def test_a_client_of_a_stopped_copy_names_the_original(transport, port):
     with home() as place:

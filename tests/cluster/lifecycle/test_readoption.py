@@ -111,6 +111,7 @@ def test_adopted_nodes_are_reported_as_killed_or_stopped() -> None:
         assert [end.reason for end in ends if end is not None] == ["killed", "stopped"]
 
 
+@pytest.mark.thorough
 def test_an_unreadable_record_is_rebuilt_from_the_locks() -> None:
     """Garbage in state.json: what runs is wanted, the rest is not, and an event says so."""
     with home() as place:
@@ -146,6 +147,7 @@ def test_an_older_supervisor_is_replaced_without_touching_a_node() -> None:
             assert pids(cluster) == up.pids
 
 
+@pytest.mark.thorough
 def test_a_supervisor_that_stands_still_is_named_and_not_pushed_aside(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -39,6 +39,7 @@ def test_the_losers_of_a_race_for_a_directory_leave_no_alias(monkeypatch):
             assert winner.leader() == "n1"
 
 
+@pytest.mark.thorough
 @pytest.mark.needs("linux")
 def test_a_refused_up_leaves_no_cluster(port):
     with home() as place, socket.create_server((own_address(1), port)):

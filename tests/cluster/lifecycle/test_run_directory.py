@@ -44,6 +44,7 @@ def test_up_takes_over_nodes_that_lost_both_supervisor_and_sockets():
         assert Cluster.up(UpSpec(name=NAME), live.environ).pids == {"n1": pid}
 
 
+@pytest.mark.thorough
 def test_a_directory_that_others_could_write_is_not_used_until_it_is_private():
     with live_cluster(1) as live:
         sockets = live.run / "zraft"
@@ -57,6 +58,7 @@ def test_a_directory_that_others_could_write_is_not_used_until_it_is_private():
             client.kv.put("a", "1")
 
 
+@pytest.mark.thorough
 def test_a_node_that_starts_without_the_directory_makes_it():
     with live_cluster(1) as live:
         live.cluster.down()
@@ -65,6 +67,7 @@ def test_a_node_that_starts_without_the_directory_makes_it():
         assert os.stat(plan.cluster.socket_dir).st_mode & 0o777 == 0o700
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("obstacle", ["no parent", "open to others"])
 def test_a_node_that_was_given_up_without_sockets_starts_when_they_are_back(obstacle):
     with live_cluster(1, settings={"supervisor": {"crash_limit": 2}}) as live:

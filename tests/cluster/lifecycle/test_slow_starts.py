@@ -50,15 +50,10 @@ def plan(place, text):
     (place.base / "plan").write_text(text)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     "how",
-    [
-        "reads slowly",
-        pytest.param("computes", marks=pytest.mark.thorough),
-        pytest.param("imports busily", marks=pytest.mark.thorough),
-        pytest.param("imports with a busy child", marks=pytest.mark.thorough),
-        pytest.param("replays slowly", marks=pytest.mark.thorough),
-    ],
+    ["reads slowly", "computes", "imports busily", "imports with a busy child", "replays slowly"],
 )
 def test_up_outlasts_every_timeout_while_the_node_advances(place, how):
     with filled(place, snapshot=how != "replays slowly") as cluster:
@@ -73,6 +68,7 @@ def test_up_outlasts_every_timeout_while_the_node_advances(place, how):
         assert any(event.kind == "recovering" for event in events)
 
 
+@pytest.mark.thorough
 def test_a_restart_waits_for_the_load_unless_the_caller_set_a_timeout(place):
     with filled(place, snapshot=True) as cluster:
         plan(place, "reads slowly")
@@ -82,9 +78,8 @@ def test_a_restart_waits_for_the_load_unless_the_caller_set_a_timeout(place):
         assert result.failure.code == "supervisor.timeout"
 
 
-@pytest.mark.parametrize(
-    "how", ["hangs", pytest.param("imports forever", marks=pytest.mark.thorough)]
-)
+@pytest.mark.thorough
+@pytest.mark.parametrize("how", ["hangs", "imports forever"])
 def test_a_start_that_neither_reads_nor_computes_is_killed_and_names_the_setting(place, how):
     with filled(place, snapshot=True) as cluster:
         plan(place, how)
@@ -104,6 +99,7 @@ def test_a_stop_ends_although_the_snapshot_computes_forever(place):
         assert "it made no progress within supervisor.stop_timeout_s" in status.stdout.decode()
 
 
+@pytest.mark.thorough
 def test_a_node_that_is_loading_says_so_and_stops_in_order(place):
     with filled(place, snapshot=True) as cluster:
         plan(place, "reads slowly")
@@ -147,6 +143,7 @@ def test_a_node_that_is_loading_stops_a_restored_one(place):
         cluster.kill("n1")
 
 
+@pytest.mark.thorough
 def test_start_gives_the_reason_of_a_node_that_stops_during_its_replay(place):
     cluster = filled(place, snapshot=False)
     cluster.up().down(now=True)  # a clean stop would leave nothing to replay
@@ -157,6 +154,7 @@ def test_start_gives_the_reason_of_a_node_that_stops_during_its_replay(place):
     assert caught.value.exit_code == 65
 
 
+@pytest.mark.thorough
 def test_restart_returns_when_the_log_is_applied(place):
     with filled(place, snapshot=False) as cluster:
         plan(place, "replays slowly")
@@ -165,6 +163,7 @@ def test_restart_returns_when_the_log_is_applied(place):
         assert status.applied >= status.restored_index
 
 
+@pytest.mark.thorough
 def test_a_restart_of_all_nodes_at_once_returns_when_the_log_is_applied(place):
     with filled(place, snapshot=False) as cluster:
         plan(place, "replays slowly")
@@ -188,6 +187,7 @@ def test_a_node_has_not_caught_up_with_a_leader_that_has_committed_nothing_yet(p
         assert views == []
 
 
+@pytest.mark.thorough
 def test_restart_gives_the_reason_of_a_node_that_stops_during_its_replay(place):
     with filled(place, snapshot=False) as cluster:
         cluster.kill("n1")
@@ -206,7 +206,8 @@ def test_restart_returns_for_a_node_that_cannot_reach_a_majority(place):
         assert cluster.up().statuses()["n1"].leader is None
 
 
-@pytest.mark.parametrize("how", ["stop", pytest.param("down", marks=pytest.mark.thorough)])
+@pytest.mark.thorough
+@pytest.mark.parametrize("how", ["stop", "down"])
 def test_a_stop_outlasts_every_timeout_while_the_node_saves_its_snapshot(place, how):
     with filled(place, snapshot=False) as cluster:
         plan(place, "saves slowly")

@@ -138,6 +138,7 @@ def test_a_directory_keeps_the_data_for_the_next_start() -> None:
             assert client.query(b"ada") == b"5"
 
 
+@pytest.mark.thorough
 def test_asyncio_waits_without_blocking_and_a_cancelled_start_leaves_nothing() -> None:
     """The loop turns while the cluster starts."""
 

@@ -51,6 +51,7 @@ def test_a_crash_loop_ends_with_giving_up_and_a_start_tries_again() -> None:
         assert cluster.table()["n1"].restarts == 0
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("code", [65, 70, 75, 78])
 def test_a_fatal_exit_code_is_shown_with_what_the_node_wrote(code: int) -> None:
     """Given up at the first time; the failure has the node's code and the end of its stderr."""
@@ -68,6 +69,7 @@ def test_a_fatal_exit_code_is_shown_with_what_the_node_wrote(code: int) -> None:
         assert event["exit_code"] == code
 
 
+@pytest.mark.thorough
 def test_a_node_that_is_never_ready_is_killed_after_its_time() -> None:
     """Two seconds in this test; closing the pipe without a line is no progress."""
     with home() as place, place.drive(fake=True):
@@ -84,6 +86,7 @@ def test_a_node_that_is_never_ready_is_killed_after_its_time() -> None:
         cluster.down()
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("command", [Process.stop, Process.cycle])
 def test_a_node_that_dies_as_it_is_told_to_stop_is_not_asked_any_more(command):
     """The request would reach its successor, or keep the supervisor from ending."""
@@ -118,6 +121,7 @@ def test_a_node_that_dies_as_it_is_told_to_stop_is_not_asked_any_more(command):
         assert (successor is not None) == (command is Process.cycle)
 
 
+@pytest.mark.thorough
 def test_a_long_recovery_that_says_so_may_take_its_time() -> None:
     """Lines of progress for 3.5 s with a deadline of 2 s: the node becomes ready."""
     with home() as place, place.drive(fake=True):
@@ -130,6 +134,7 @@ def test_a_long_recovery_that_says_so_may_take_its_time() -> None:
         assert cluster.table()["n1"].state == "running"
 
 
+@pytest.mark.thorough
 def test_a_node_that_ignores_sigterm_is_killed_in_the_end() -> None:
     """Control socket, SIGTERM, SIGKILL, a second each in this test: it ends."""
     with home() as place, place.drive(fake=True):
@@ -164,6 +169,7 @@ def test_kill_answers_when_the_process_is_gone_and_says_when_it_sent_the_signal(
         assert (polite.signal, polite.exit_code) == ("SIGTERM", 0)
 
 
+@pytest.mark.thorough
 def test_pause_stands_before_it_is_answered_and_ends_by_the_clock() -> None:
     """State T in /proc at the answer; with `for_ms` it goes on by itself, and so does a kill."""
     with home() as place, place.drive(fake=True):
@@ -193,6 +199,7 @@ def refused(results: list[ActionResult]) -> int:
     return result.failure.exit_code
 
 
+@pytest.mark.thorough
 def test_impossible_actions_are_refused_one_by_one() -> None:
     """Unknown nodes, signals and options end with 2; a node that is down with 3; nothing else is
     touched.
@@ -217,6 +224,7 @@ def test_impossible_actions_are_refused_one_by_one() -> None:
         assert [result.failure is None for result in both] == [False, True]
 
 
+@pytest.mark.thorough
 def test_a_recorded_command_is_carried_out_by_the_next_supervisor() -> None:
     """Kill -9 between the record and the signal: the next one stops the node that is unwanted."""
     with home() as place:
@@ -235,6 +243,7 @@ def test_a_recorded_command_is_carried_out_by_the_next_supervisor() -> None:
             assert not living(pid)
 
 
+@pytest.mark.thorough
 def test_garbage_at_the_control_socket_is_answered_or_dropped() -> None:
     """Bytes, frames and JSON that are no request: the supervisor goes on."""
     with home() as place, place.drive(fake=True):
@@ -271,6 +280,7 @@ def test_a_supervisor_with_nothing_to_do_ends() -> None:
         check_nothing_left(place.state, place.run)
 
 
+@pytest.mark.thorough
 def test_a_record_that_cannot_be_written_stops_the_supervisor_and_not_the_nodes() -> None:
     """The disk refuses: exit 74 before anything was done; the nodes go on."""
     with home() as place, place.drive(fake=True) as driven:

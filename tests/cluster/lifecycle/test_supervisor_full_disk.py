@@ -79,6 +79,7 @@ def test_a_command_on_a_full_disk_is_refused_and_never_takes_effect() -> None:
             assert place.cluster().table()["n2"].pid == before["n2"].pid
 
 
+@pytest.mark.thorough
 def test_down_on_a_full_disk_is_refused_at_once_unless_the_data_is_deleted_as_well() -> None:
     """The one way to make room must be open; what stays on disk must say what is wanted."""
     with home() as place:
@@ -94,6 +95,7 @@ def test_down_on_a_full_disk_is_refused_at_once_unless_the_data_is_deleted_as_we
         assert not place.directory.exists()
 
 
+@pytest.mark.thorough
 def test_without_a_supervisor_the_note_of_a_node_says_how_it_ended() -> None:
     """What the record does not know yet stands in the node's directory, until it runs again."""
     with home() as place:

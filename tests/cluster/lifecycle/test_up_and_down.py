@@ -202,6 +202,7 @@ def test_invalid_options_start_no_process() -> None:
         assert list_clusters(place.environ) == []
 
 
+@pytest.mark.thorough
 def test_settings_change_only_when_nothing_runs() -> None:
     """Other settings than those that run are refused; when it is stopped they are recorded."""
     with home() as place:
@@ -232,6 +233,7 @@ def test_a_wiped_directory_ends_with_65_and_the_others_serve() -> None:
         assert not (place.directory / "n2" / "member.json").exists()
 
 
+@pytest.mark.thorough
 def test_a_cluster_file_that_is_none_is_refused_and_listed_as_broken() -> None:
     """Garbage in cluster.toml: exit 65 that names the file; `list` goes on with the others."""
     with home() as place:
@@ -264,6 +266,7 @@ def test_a_terminal_takes_its_cluster_along() -> None:
         assert all(end is not None and end.code == 0 for end in ends)
 
 
+@pytest.mark.thorough
 def test_a_node_stopped_by_its_control_socket_is_started_again_unless_told_otherwise() -> None:
     """An end that the supervisor did not ask for is a crash; `--no-restart` makes it final."""
     with home() as place:
@@ -288,6 +291,7 @@ def test_a_node_stopped_by_its_control_socket_is_started_again_unless_told_other
         assert not row.last_exit.expected
 
 
+@pytest.mark.thorough
 def test_queries_go_to_the_nodes_and_start_nothing() -> None:
     """`ask` says who is down, who is paused and what a node refused, each with its exit code."""
     with home() as place:

@@ -58,7 +58,8 @@ def test_nodes_and_supervisor_raise_their_soft_limit(tmp_path):
             assert resource.prlimit(pid, resource.RLIMIT_NOFILE) == (2048, 2048)
 
 
-@pytest.mark.parametrize("transport", ["ipc", pytest.param("tcp", marks=pytest.mark.thorough)])
+@pytest.mark.thorough
+@pytest.mark.parametrize("transport", ["ipc", "tcp"])
 def test_a_burst_on_every_socket_leaves_room_for_files(tmp_path, held, transport):
     """It arrives while the loop stands still, so closing connections could not keep up."""
     with live_cluster(1, transport=transport, environ=limits(tmp_path, LIMIT, LIMIT)) as live:
@@ -94,7 +95,8 @@ def test_a_burst_on_every_socket_leaves_room_for_files(tmp_path, held, transport
         assert (live.status("n1").pid, live.cluster.supervisor().pid) == (pid, supervisor)
 
 
-@pytest.mark.parametrize("transport", ["ipc", pytest.param("tcp", marks=pytest.mark.thorough)])
+@pytest.mark.thorough
+@pytest.mark.parametrize("transport", ["ipc", "tcp"])
 def test_one_client_too_many_is_told_why_and_the_others_go_on(tmp_path, held, transport):
     with live_cluster(1, transport=transport, environ=limits(tmp_path, LIMIT, LIMIT)) as live:
         clients = []
@@ -127,6 +129,7 @@ def test_a_restarted_follower_forwards_to_a_leader_that_is_full(tmp_path, held):
         held.close()
 
 
+@pytest.mark.thorough
 def test_a_full_node_survives_bytes_that_look_like_an_old_protocol(tmp_path, held):
     """libzmq takes them for ZMTP 1.0, whose messages do not say which connection they came on."""
     with live_cluster(1, environ=limits(tmp_path, LIMIT, LIMIT)) as live:
@@ -143,6 +146,7 @@ def test_a_full_node_survives_bytes_that_look_like_an_old_protocol(tmp_path, hel
         held.close()
 
 
+@pytest.mark.thorough
 def test_a_python_without_ctypes_serves_under_a_low_limit(tmp_path):
     environ = limits(tmp_path, LIMIT, LIMIT)
     with (tmp_path / "sitecustomize.py").open("a") as file:  # no build lacks both

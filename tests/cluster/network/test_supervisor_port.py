@@ -79,6 +79,7 @@ def test_a_host_obeys_its_own_key_and_administrators(place: Home, tmp_path: Path
         assert "revoked" in refusal.why
 
 
+@pytest.mark.thorough
 def test_an_invited_host_can_neither_end_a_supervisor_nor_fill_it(place: Home) -> None:
     """A key that is none, and more calls than it makes at one time."""
     guest = new_key_pair()
@@ -98,6 +99,7 @@ def test_an_invited_host_can_neither_end_a_supervisor_nor_fill_it(place: Home) -
     assert len(answers) == len(requests)
 
 
+@pytest.mark.thorough
 def test_a_copy_finds_the_original_and_starts_nothing(place: Home, tmp_path: Path) -> None:
     """Whoever restores a host's directory elsewhere is told so; the original serves on."""
     ignored = shutil.ignore_patterns("lock", "*.tmp")  # the running processes rename those
@@ -114,6 +116,7 @@ def test_a_copy_finds_the_original_and_starts_nothing(place: Home, tmp_path: Pat
     place.cluster().wait_for(["leader"])
 
 
+@pytest.mark.thorough
 def test_a_supervisor_that_is_killed_listens_again(place: Home) -> None:
     """The next one takes the node over, and the port."""
     pid = place.cluster().table()["n1"].pid

@@ -152,6 +152,7 @@ def test_node_json_names_the_process(shared_one: BareNodes) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("how", ["SIGTERM", "SIGINT", "control"])
 def test_a_stop_is_orderly(one: BareNodes, how: str) -> None:
     """Asked by signal or by control socket, a node exits 0, says why, and leaves no socket."""
@@ -370,6 +371,7 @@ def test_python_without_asserts_is_refused() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(4)
 @pytest.mark.parametrize(
     ("damage", "code", "words"),
     [

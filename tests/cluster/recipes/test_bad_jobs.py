@@ -93,6 +93,7 @@ def test_many_failing_jobs_block_nothing_and_take_turns(client):
     assert work(queue, 41)[30:] == ["good", *bad]
 
 
+@pytest.mark.thorough
 def test_workers_empty_a_full_store(tmp_path, monkeypatch):
     monkeypatch.setenv("ZRAFT_HOME", str(tmp_path))
     settings = {"store": {"max_bytes": 1 << 20}}

@@ -157,6 +157,7 @@ def test_holder_may_rewrite_its_key_and_outlives_a_compaction(cluster, client):
     asyncio.run(run())
 
 
+@pytest.mark.thorough
 def test_lost_is_true_as_soon_as_a_blocked_loop_runs_again(cluster):
     async def run():
         async with cluster.async_client(timeout=PATIENCE_S) as client:
@@ -175,6 +176,7 @@ def test_fork_holds_nothing(client):
         lock.check()
 
 
+@pytest.mark.thorough
 def test_waiter_whose_lease_is_revoked_gets_in_line_again_and_has_lost_nothing(cluster):
     async def run():
         async with cluster.async_client(timeout=PATIENCE_S) as client:

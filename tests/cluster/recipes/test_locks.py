@@ -55,6 +55,7 @@ def holder(
             process.kill()
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("kind", KINDS)
 def test_next_one_gets_the_lock_of_a_holder_that_is_paused_or_killed(
     shared_one: BareNodes, kind: str
@@ -149,6 +150,7 @@ def test_never_two_at_a_time_and_in_the_order_in_which_they_came(three: BareNode
     assert tokens == sorted(set(tokens))
 
 
+@pytest.mark.thorough
 def test_waiting_ends_when_it_is_cancelled_and_leaves_nobody_in_line(one: BareNodes) -> None:
     async def run() -> None:
         async with (

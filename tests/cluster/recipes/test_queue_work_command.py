@@ -167,6 +167,7 @@ def test_it_runs_typed_jobs_and_prints_a_line_for_each(client, queue, start, nam
     assert (worker.returncode, client.kv.get("sent")) == (0, name.encode())
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("words", WAITING)
 @pytest.mark.parametrize("number", [signal.SIGTERM, thorough(signal.SIGINT)])
 def test_the_first_signal_lets_the_job_finish(queue, start, words, number):
@@ -181,6 +182,7 @@ def test_the_first_signal_lets_the_job_finish(queue, start, words, number):
     assert [(job.value, job.attempts) for job in queue.jobs()] == [("next", 0)]
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("words", WAITING)
 @pytest.mark.parametrize("number", [signal.SIGTERM, thorough(signal.SIGINT)])
 def test_the_second_signal_releases_it(queue, start, words, number):

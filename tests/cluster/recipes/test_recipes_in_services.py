@@ -11,6 +11,7 @@ from tests.cluster.recipe_fixtures import PATIENCE_S, client, cluster, shared  #
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("is_write", [False, True])
 def test_leader_outlasts_an_outage_that_is_over_when_its_error_arrives(cluster, client, is_write):
     tokens = []

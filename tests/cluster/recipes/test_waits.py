@@ -79,6 +79,7 @@ async def until_waiting(client, tasks):
     await asyncio.wait_for(done.wait(), PATIENCE_S)
 
 
+@pytest.mark.thorough
 def test_waits_raise_in_an_outage_unless_they_keep_waiting(cluster):
     async def run():
         async with (
@@ -126,6 +127,7 @@ def test_deadlines_hold_in_an_outage_that_the_client_would_tolerate(cluster):
     asyncio.run(run())
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("is_lost", [False, True])
 def test_leader_outlasts_an_outage_that_reaches_it_through_its_own_call(cluster, is_lost):
     tokens, reasons = [], []
@@ -173,6 +175,7 @@ def test_release_in_an_outage_is_made_up_for(cluster, client):
         pass
 
 
+@pytest.mark.thorough
 def test_deadline_holds_with_a_ttl_shorter_than_a_write(client):
     client.queue("tiny").put("job")
     before = client.noop().index
@@ -193,6 +196,7 @@ def test_free_lock_whose_lease_keeps_expiring_times_out_with_its_usual_error(cli
             recipe("free", timeout=0).__enter__()
 
 
+@pytest.mark.thorough
 def test_blocked_loop_is_no_outage(cluster):
     """It is blocked for longer than any request may take."""
 

@@ -168,6 +168,7 @@ def test_the_generator_imports_only_what_the_last_release_has(tmp_path):
     subprocess.run([*python(unpack(LAST, tmp_path)), "-c", program], check=True)
 
 
+@pytest.mark.thorough
 def test_put_measures_the_load_that_its_flags_name(tmp_path: Path) -> None:
     words = "put --nodes 1 --outstanding 2,16 --size 8 --count 50 --rounds 1 --json".split()
     with bench(words, tmp_path) as process:

@@ -51,6 +51,7 @@ def test_every_counted_write_is_a_revision_and_no_key_stays(
     assert "latency in ms" in (tmp_path / "load.svg").read_text()
 
 
+@pytest.mark.thorough
 def test_failover_asks_first_and_brings_every_node_back(live: LiveCluster) -> None:
     """Each round is a new term."""
     term = live.converged()["n1"].term

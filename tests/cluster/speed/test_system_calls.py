@@ -100,6 +100,7 @@ def test_a_write_costs_a_bounded_number_of_system_calls(tmp_path: Path) -> None:
     assert follower.total() <= FOLLOWER_CALLS * WRITES, follower
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("shell", TOGETHER)
 def test_a_client_makes_no_system_call_per_request(
     one: BareNodes, shell: str, tmp_path: Path

@@ -84,11 +84,13 @@ def test_rule_8_the_next_process_deletes_what_a_killed_one_has_left(host):
     assert host.files() == []
 
 
+@pytest.mark.thorough
 def test_rule_8_an_exit_handler_may_still_use_a_database(host):
     before = "import atexit; atexit.register(lambda: print(total(), files()))"
     assert (host.run("total()", before), host.files()) == ([0, 0], [])
 
 
+@pytest.mark.thorough
 def test_rule_8_forks_share_the_file_and_leave_it_to_their_parent(host):
     code = """
 import warnings; warnings.simplefilter("ignore", DeprecationWarning)
@@ -135,6 +137,7 @@ print(sum(job.value or 0 for job in jobs), files())
     assert (host.run(code, before), host.files()) == ([0, 1], [])
 
 
+@pytest.mark.thorough
 @pytest.mark.needs("namespaces")
 @pytest.mark.parametrize("options", ["size=300k", "ro"])
 def test_rule_7_a_full_or_read_only_disk_fails_no_query(host, options):

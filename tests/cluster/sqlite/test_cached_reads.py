@@ -72,6 +72,7 @@ def submit_and_wait(client):
     assert client.wait()
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("source", ["lock", "asyncio", "wait", "watch", "cache"])
 def test_rule_2_each_kind_of_answer_voids_the_check(db, other, source):
     client = other.client
@@ -90,6 +91,7 @@ def test_rule_2_each_kind_of_answer_voids_the_check(db, other, source):
         assert one(db) == 1
 
 
+@pytest.mark.thorough
 def test_a_counter_under_a_lock_stays_exact(name, other):
     @cached_reads()
     def count(_):
@@ -131,6 +133,7 @@ def test_the_block_reaches_the_connections_of_sqlalchemy_and_ends_there(name, ot
     with_engine(f"sqlite+{driver}:///{name}", work)
 
 
+@pytest.mark.thorough
 def test_the_recipe_for_flask(db, other):
     import flask
 
@@ -146,6 +149,7 @@ def test_the_recipe_for_flask(db, other):
     assert seen == ["True", "False", "True"]
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("path", ["/sync", "/async"])
 def test_the_recipe_for_fastapi(db, other, path):
     import fastapi
@@ -223,6 +227,7 @@ def test_rule_8_djangos_middleware_takes_get_and_head_under_wsgi_and_asgi(name):
     assert printed_by(program, name) == [*["True"] * 2, *["False"] * 2, *["True"] * 2, "False"]
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("other")
 def test_rule_5_each_greenlet_has_its_own_block(name):
     program = """

@@ -199,6 +199,7 @@ ANSWERS = """
 """
 
 
+@pytest.mark.thorough
 def test_every_public_attribute_answers_as_in_djangos_own_backend(project):
     options = {"transaction_mode": "IMMEDIATE"}
     engine = "django.db.backends.sqlite3"
@@ -211,6 +212,7 @@ def test_every_public_attribute_answers_as_in_djangos_own_backend(project):
     assert project.run(ANSWERS) == ["True", *sorted(intended + locks)]
 
 
+@pytest.mark.thorough
 def test_a_health_check_can_ask_without_an_open_connection(project):
     printed = project.run("""
         print(connection.is_usable())
@@ -271,6 +273,7 @@ def test_select_for_update_takes_the_turn_or_raises(project):
     assert printed == ["raises", "raises", "locks", "locks", "False"]
 
 
+@pytest.mark.thorough
 def test_select_for_update_accepts_a_raw_transaction_that_has_the_turn(project):
     project.others["local"] = {"ENGINE": "zraft.sqlite.django", "NAME": ":memory:"}
     printed = project.run("""
@@ -320,6 +323,7 @@ def test_without_autocommit_an_atomic_block_has_the_turn_and_commits_nothing(pro
     assert printed == ["True", "0"]
 
 
+@pytest.mark.thorough
 def test_rule_12_json_is_supported_while_another_has_the_turn(project):
     project.database["OPTIONS"] = {"timeout": 0}
     printed = project.run("""
@@ -330,6 +334,7 @@ def test_rule_12_json_is_supported_while_another_has_the_turn(project):
     assert printed == ["True"]
 
 
+@pytest.mark.thorough
 def test_rule_13_a_loop_over_an_iterator_can_save_after_another_has_committed(project):
     printed = project.run("""
         create_table()
@@ -362,6 +367,7 @@ def test_an_iterator_keeps_no_large_result_in_memory(project):
 # Persistent connections
 
 
+@pytest.mark.thorough
 def test_no_request_reads_the_snapshot_of_an_earlier_one(project):
     project.database["CONN_MAX_AGE"] = None
     printed = project.run("""
@@ -409,12 +415,14 @@ REQUESTS = """
 """
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("mode", ["IMMEDIATE", "DEFERRED"])  # the second fails before a rollback
 def test_a_persistent_connection_is_replaced_after_one_failure(project, mode):
     project.database |= {"CONN_MAX_AGE": None, "OPTIONS": {"transaction_mode": mode}}
     assert project.run(REQUESTS) == ["old", "old", "True", "SQLITE_IOERR_VNODE", "new"]
 
 
+@pytest.mark.thorough
 def test_with_health_checks_nothing_fails(project):
     project.database |= {"CONN_MAX_AGE": None, "CONN_HEALTH_CHECKS": True}
     assert project.run(REQUESTS) == ["old", "old", "True", "new", "new"]
@@ -433,6 +441,7 @@ def test_migrate_loaddata_and_dumpdata(project, name):
     assert json.loads(project.manage("dumpdata")) == items
 
 
+@pytest.mark.thorough
 def test_rule_15_dbshell_opens_the_database_in_the_cluster(project, cluster, name, monkeypatch):
     run_sql(name, "CREATE TABLE t AS SELECT 'in the cluster' AS v")
     monkeypatch.setenv("ZRAFT_CLUSTER", "missing")
@@ -444,12 +453,14 @@ def test_rule_15_dbshell_opens_the_database_in_the_cluster(project, cluster, nam
 # The project's tests
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("no_cluster")
 def test_rule_14_tests_run_in_memory_without_a_cluster(project):
     project.database["OPTIONS"] = {"cluster": "missing"}
     assert project.manage("test", "--parallel=2").count("<local file:memorydb_default") == 2
 
 
+@pytest.mark.thorough
 def test_rule_14_pytest_django_sees_that_tests_run_in_memory(project):
     """With xdist, it appends the worker's name to any other name, also to a missing one."""
     project.others["other"] = project.database.copy()
@@ -460,6 +471,7 @@ def test_rule_14_pytest_django_sees_that_tests_run_in_memory(project):
     assert printed == [":memory:", ":memory:"]
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("no_cluster")
 def test_tests_that_name_a_file_keep_it(project):
     project.database["TEST"] = {"NAME": project.path / "test.sqlite3"}
@@ -471,6 +483,7 @@ def test_tests_that_name_a_file_keep_it(project):
     assert {"test.sqlite3", "test_1.sqlite3"} <= set(project.files())
 
 
+@pytest.mark.thorough
 def test_rule_14_a_name_moves_the_tests_to_the_cluster(project, cluster):
     project.database["TEST"] = {"NAME": "moved"}
     for file in ("moved", "moved_1"):

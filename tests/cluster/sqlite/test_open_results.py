@@ -25,6 +25,7 @@ def url(request, name):
     return f"sqlite+{request.param}:///{name}"
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("options", [{}, {"no_parameters": True}])
 def test_a_half_read_result_keeps_no_snapshot(url, name, options):
     def work(engine):

@@ -125,7 +125,7 @@ def test_it_lives_beside_keys_locks_watches_and_other_classes():
         assert site.status("n1").sqlite_version == sqlite3.sqlite_version
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_a_follower_that_missed_the_log_gets_the_files_and_keeps_only_a_checkpoint():
     with site_of(3, Sql, (), **STEADY) as site:
         assert site.sql.count() == 0
@@ -422,7 +422,7 @@ def test_doctor_takes_no_stray_file_for_a_snapshot():
         assert "are whole" in site.run("doctor")
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_a_snapshot_rescues_files_that_were_deleted_under_a_running_node():
     with site_of(1) as site:
         site.fill()
@@ -433,7 +433,7 @@ def test_a_snapshot_rescues_files_that_were_deleted_under_a_running_node():
         assert site.sql.count() == rows + 1
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_a_request_reuses_no_damaged_snapshot():
     with site_of(1) as site:
         site.fill()
@@ -444,7 +444,7 @@ def test_a_request_reuses_no_damaged_snapshot():
         verify_snapshot(max(snapshots.glob("*.snap")))
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_a_snapshot_rescues_the_main_file_if_its_wal_is_left():
     with site_of(1) as site:
         site.fill()

@@ -94,6 +94,7 @@ class Requests(zraft.Replicated):
         self.counts = Counter()
 
 
+@pytest.mark.thorough
 def test_members_of_enums_work_and_an_assigned_counter_is_refused() -> None:
     with home() as place, zraft.start(Requests, nodes=1, environ=place.environ) as cluster:
         requests = cluster.proxy(Requests, timeout=60)
@@ -102,6 +103,7 @@ def test_members_of_enums_work_and_an_assigned_counter_is_refused() -> None:
             requests.reset()
 
 
+@pytest.mark.thorough
 def test_mypy_knows_the_methods_of_a_proxy() -> None:
     command = [sys.executable, "-m", "mypy", "tests/support/proxy_types.py"]
     root = Path(__file__).parents[3]

@@ -202,6 +202,7 @@ def test_a_long_query_runs_beside_writes_and_only_it_fails_if_its_worker_dies(si
         wait_for_end(process)
 
 
+@pytest.mark.thorough
 def test_each_run_begins_as_the_import_ended_and_leaves_no_process(site):
     pid = site.worker_pid()
     for count in (1, 2):
@@ -220,6 +221,7 @@ POOL.submit(int).result()
 """
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("site", [THREADS], indirect=True, ids=["pool"])
 def test_threads_of_the_import_work_in_each_run_and_other_code_is_never_imported(site):
     pid = site.worker_pid()
@@ -233,6 +235,7 @@ def test_threads_of_the_import_work_in_each_run_and_other_code_is_never_imported
     wait_for_end(pid)
 
 
+@pytest.mark.thorough
 def test_code_that_is_installed_but_not_deployed_never_runs(site):
     pid = site.worker_pid()
     (site.directory / "reported.py").write_text(SOURCE.replace('"first"', '"second"'))
@@ -251,6 +254,7 @@ def test_code_that_is_installed_but_not_deployed_never_runs(site):
     wait_for_end(pid)
 
 
+@pytest.mark.thorough
 def test_a_long_query_sees_a_global_variable_that_a_command_has_set(site):
     pid = site.worker_pid()
     site.sales.rename("renamed")
@@ -261,6 +265,7 @@ def test_a_long_query_sees_a_global_variable_that_a_command_has_set(site):
     wait_for_end(pid)
 
 
+@pytest.mark.thorough
 def test_a_cache_that_commands_clear_is_never_stale(site):
     for count in (1, 2, 3):
         site.sales.sell_and_clear()
@@ -270,6 +275,7 @@ def test_a_cache_that_commands_clear_is_never_stale(site):
         assert site.sales.count_cached_rows(200_000) == 200_000
 
 
+@pytest.mark.thorough
 @pytest.mark.needs("linux")
 def test_a_query_gets_no_more_memory_than_the_node_has_room_for(site):
     pid = site.worker_pid()

@@ -33,6 +33,7 @@ class Sorter(zraft.Database):
         return [os.fspath(path.parent) for path in paths if path.name.startswith(names)]
 
 
+@pytest.mark.thorough
 def test_they_are_in_the_nodes_directory():
     with home() as place:
         environ = {name: value for name, value in place.environ.items() if name != "SQLITE_TMPDIR"}

@@ -75,6 +75,7 @@ def test_a_backup_goes_through_pipes(place):
     assert os.listdir(place.state) == [NAME]
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize(
     ("verb", "stream", "says"),
     [
@@ -92,6 +93,7 @@ def test_a_refusal_never_names_the_copy_of_standard_input(place, verb, stream, s
     assert INPUT_COPY.encode() not in stderr
 
 
+@pytest.mark.thorough
 def test_a_dash_is_never_a_file(place):
     place.up(1)
     assert b"has the JSON result" in cli(place, "backup save - --json", expect=2).stderr
@@ -105,6 +107,7 @@ def test_a_dash_is_never_a_file(place):
     assert cli(place, "backup verify ./-", b"unread").stderr == b""
 
 
+@pytest.mark.thorough
 def test_a_stream_that_breaks_is_no_backup(place):
     place.up(1)
     reader, writer = os.pipe()

@@ -62,6 +62,7 @@ def rot(path):
     copy.rename(path)
 
 
+@pytest.mark.thorough
 def test_a_deleted_or_emptied_snapshot_is_replaced_without_a_request(place):
     def taken():
         return sum(one["event"] == "snapshot.taken" for one in read_events(place.directory / "n1"))
@@ -75,6 +76,7 @@ def test_a_deleted_or_emptied_snapshot_is_replaced_without_a_request(place):
     verify_snapshot(snapshot_of(place))
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("lose", [os.unlink, rot])
 def test_a_graceful_stop_replaces_it(place, lose):
     _, node = pids_of(place)
@@ -85,6 +87,7 @@ def test_a_graceful_stop_replaces_it(place, lose):
     assert verify_snapshot(snapshot_of(place)).index >= index
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize(
     ("stop", "files"),
     [("node stop n1", "member.json"), ("cluster down", "mark")],
@@ -104,6 +107,7 @@ def test_another_loss_refuses_a_restart_and_a_stop_warns(place, stop, files):
     cli(place, "cluster up", 65)
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("deleted", ["nothing", "wal/*", "member.json"])
 def test_a_request_reuses_no_damaged_snapshot(place, deleted):
     rot(snapshot_of(place))
@@ -116,6 +120,7 @@ def test_a_request_reuses_no_damaged_snapshot(place, deleted):
     verify_snapshot(snapshot_of(place))
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("stop", ["cluster down", "node stop n1"])
 def test_a_stop_warns_of_damage_that_it_finds_and_cannot_repair(place, stop):
     rot(snapshot_of(place))
@@ -125,6 +130,7 @@ def test_a_stop_warns_of_damage_that_it_finds_and_cannot_repair(place, stop):
     assert "kept" not in said
 
 
+@pytest.mark.thorough
 def test_down_warns_of_a_node_that_has_stopped_earlier_with_a_loss(place):
     (place.directory / "n1/mark").unlink()
     cli(place, "node stop n1")
@@ -133,6 +139,7 @@ def test_down_warns_of_a_node_that_has_stopped_earlier_with_a_loss(place):
     assert "kept" not in said
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("restart", ["cluster restart", "node restart n1"])
 def test_a_restart_finds_damage_beforehand_and_refuses_until_it_is_repaired(place, restart):
     pids = pids_of(place)
@@ -156,6 +163,7 @@ def test_a_restart_finds_damage_beforehand_and_refuses_until_it_is_repaired(plac
     assert cli(place, "kv get a") == "kept\n"
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("place", [{}], ids=["whole-log"], indirect=True)
 @pytest.mark.parametrize("lose", [os.unlink, rot])
 def test_a_node_whose_log_is_whole_restarts_without_its_snapshot(place, lose):
@@ -169,6 +177,7 @@ def test_a_node_whose_log_is_whole_restarts_without_its_snapshot(place, lose):
         assert cli(place, "kv get a") == "kept\n"
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("place", [{}], ids=["whole-log"], indirect=True)
 @pytest.mark.parametrize("lose", [os.unlink, rot])
 def test_a_snapshot_that_the_log_replaces_hides_no_other_loss(place, lose):
@@ -178,6 +187,7 @@ def test_a_snapshot_that_the_log_replaces_hides_no_other_loss(place, lose):
     assert "mark was deleted" in cli(place, "node restart n1", 65)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("line", ["node restart n1", "cluster down"])
 def test_a_command_does_not_wait_for_the_pause_after_a_failed_repair(place, line):
     (obstacle := place.directory / "n1/snap/writing.tmp").mkdir()
@@ -198,6 +208,7 @@ def test_a_stop_repairs_nothing_in_a_directory_that_was_emptied(place):
     assert not (place.directory / "n1/snap").exists()
 
 
+@pytest.mark.thorough
 @pytest.mark.needs("linux")
 def test_no_snapshot_is_awaited_that_a_renamed_node_could_not_use(place):
     (place.directory / "n1").rename(place.directory / "aside")
@@ -207,7 +218,7 @@ def test_no_snapshot_is_awaited_that_a_renamed_node_could_not_use(place):
     assert not status.snapshot_is_lost
 
 
-@pytest.mark.ci_cases(2)
+@pytest.mark.thorough
 @pytest.mark.parametrize("place", [SMALL_SEGMENTS], ids=["segments"], indirect=True)
 @pytest.mark.parametrize(
     ("number", "lose", "is_killed"),
@@ -235,6 +246,7 @@ def test_a_snapshot_replaces_an_older_segment(place, number, lose, is_killed):
     assert cli(place, "kv count large/") == "8\n"
 
 
+@pytest.mark.thorough
 def test_a_newer_snapshot_replaces_a_dangling_link(place):
     cli(place, "kv put a newer")
     leave_dangling(snapshot_of(place))
@@ -244,6 +256,7 @@ def test_a_newer_snapshot_replaces_a_dangling_link(place):
     assert cli(place, "kv get a") == "newer\n"
 
 
+@pytest.mark.thorough
 def test_an_inspection_names_a_dangling_link(place):
     cli(place, "node stop n1")
     leave_dangling(segment := max(place.directory.glob("n1/wal/*.wal")))
@@ -279,6 +292,7 @@ def test_a_node_repairs_its_open_segment_from_memory(place, lose):
     assert repairs[0]["path"] == str(segment)
 
 
+@pytest.mark.thorough
 def test_a_start_leaves_a_copy_with_hard_links_alone(place):
     cli(place, "cluster down")
     copy = shutil.copytree(place.directory / "n1", place.base / "copy", copy_function=os.link)
@@ -288,6 +302,7 @@ def test_a_start_leaves_a_copy_with_hard_links_alone(place):
     assert [path for path, data in before.items() if path.read_bytes() != data] == []
 
 
+@pytest.mark.thorough
 def test_a_kill_of_all_nodes_waits_for_the_repair_of_a_snapshot_that_takes_many_slices(place):
     with zraft.Client(NAME, environ=place.environ, timeout=30) as client:
         for number in range(4):
@@ -300,6 +315,7 @@ def test_a_kill_of_all_nodes_waits_for_the_repair_of_a_snapshot_that_takes_many_
     assert cli(place, "kv count large/") == "4\n"
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("is_deleted", [False, True])
 def test_a_read_vouches_for_no_later_file(place, is_deleted):
     if is_deleted:
@@ -312,6 +328,7 @@ def test_a_read_vouches_for_no_later_file(place, is_deleted):
     verify_snapshot(snapshot_of(place))
 
 
+@pytest.mark.thorough
 def test_a_snapshot_that_is_written_to_is_read_again(place):
     lost_files.check_files(place.cluster(), ["n1"])
     (obstacle := place.directory / "n1/snap/writing.tmp").mkdir()
@@ -320,6 +337,7 @@ def test_a_snapshot_that_is_written_to_is_read_again(place):
     assert str(obstacle) in cli(place, "node restart n1", 65)
 
 
+@pytest.mark.thorough
 def test_a_restart_waits_for_a_read_that_takes_longer_than_a_repair_may(place, monkeypatch):
     with zraft.Client(NAME, environ=place.environ, timeout=30) as client:
         for number in range(8):
@@ -332,6 +350,7 @@ def test_a_restart_waits_for_a_read_that_takes_longer_than_a_repair_may(place, m
     assert "is damaged" in cli(place, "node restart n1", 65)
 
 
+@pytest.mark.thorough
 @pytest.mark.needs("linux")
 def test_a_moved_node_leaves_whole_the_snapshot_that_a_backup_reads(place):
     moved = place.directory.rename(place.state / "new")

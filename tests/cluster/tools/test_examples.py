@@ -57,6 +57,7 @@ def test_job_of_a_dead_worker_is_finished_by_another(start: Start) -> None:
     assert {worker.poll() for worker in workers} == {None, -signal.SIGKILL}
 
 
+@pytest.mark.thorough
 @pytest.mark.needs("linux")
 def test_instance_is_listed_while_it_is_healthy_and_its_machine_lives(start: Start) -> None:
     printed = start("discovery", "follow", "web").stdout

@@ -89,6 +89,7 @@ def test_figure_16_is_measured_on_processes(environ: dict[str, str]) -> None:
     assert curve.times_ms[0] > 50, "somebody noticed the crash without a timeout"
 
 
+@pytest.mark.thorough
 @pytest.mark.portable
 def test_the_cluster_ends_with_a_lesson_that_is_killed() -> None:
     """After kill -9 no process is left, not even a paused one, and the data is deleted."""

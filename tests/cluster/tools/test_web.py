@@ -236,6 +236,7 @@ def test_a_cluster_gets_a_page_when_somebody_asks_for_it() -> None:
         assert says(address) is None
 
 
+@pytest.mark.thorough
 def test_the_supervisor_keeps_the_web_process(port: int) -> None:
     """Killed, it comes back; `up` moves it and ends it while the nodes go on; down ends it."""
     with home() as place:
@@ -254,6 +255,7 @@ def test_the_supervisor_keeps_the_web_process(port: int) -> None:
         assert place.cluster().statuses()["n1"] is not None
 
 
+@pytest.mark.thorough
 def test_a_supervisor_that_hangs_takes_no_clients_from_its_nodes(port: int) -> None:
     """The host is not alive, and its node is as ready as before."""
     with home() as place:
@@ -272,6 +274,7 @@ def test_a_supervisor_that_hangs_takes_no_clients_from_its_nodes(port: int) -> N
             os.kill(place.supervisor_pid(), signal.SIGCONT)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.0.0.2"])
 @pytest.mark.needs("linux")
 def test_clusters_over_tcp_have_it_by_default(host: str, port: int) -> None:
@@ -334,6 +337,7 @@ def test_wrong_words_are_refused(tmp_path: Path) -> None:
     assert "does not exist" in done.stderr
 
 
+@pytest.mark.thorough
 def test_a_page_acts_on_its_own_cluster_whatever_its_directory_is_called(port):
     with machines(1, in_process=True) as (host,):
         host.zraft("cluster", "up", "-n", "1")

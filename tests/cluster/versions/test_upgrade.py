@@ -137,7 +137,7 @@ class Sums(zraft.Replicated):
 """
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.needs("python-3.11")
 def test_classes_reach_a_newer_python_only_after_a_clean_stop(tmp_path):
     last_on_3_11 = release("0.14.0")

@@ -1,8 +1,10 @@
 """The README works as it is written, away from the checkout: from a wheel, and from a git URL."""
 
 import re
+import subprocess
 from pathlib import Path
 from urllib.parse import quote
+from zipfile import ZipFile
 
 import pytest
 
@@ -30,6 +32,24 @@ def wheel(reader: Reader) -> str:
 def git_url(reader: Reader) -> str:
     """pip takes the last commit, without uncommitted changes."""
     return re.search(r"'(zraft\S* @ git\+\S+)/path/to/clone'", README)[1] + quote(str(ROOT))
+
+
+@pytest.mark.needs("history")
+def test_the_wheel_has_every_file_of_the_program(tmp_path) -> None:
+    places = {
+        "zraft": "zraft",
+        "supervisor/zraft_supervisor": "zraft_supervisor",
+        "configs": "zraft/configs",
+        "docs/learn/concepts": "zraft/concepts",
+    }
+    expected = set()
+    for source, installed in places.items():
+        names = subprocess.check_output(["git", "ls-files"], cwd=ROOT / source, text=True)
+        expected |= {f"{installed}/{name}" for name in names.splitlines()}
+    subprocess.run([ROOT / "scripts/wheel", tmp_path], check=True)
+    (path,) = tmp_path.glob("zraft-*.whl")
+    with ZipFile(path) as packed:
+        assert expected - set(packed.namelist()) == set()
 
 
 @pytest.mark.needs("jq")

@@ -43,6 +43,7 @@ def checked(capsys, *words):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("name", "number"),
     [
@@ -70,6 +71,7 @@ def test_a_wrong_answer_is_shown_what_it_does(name, piece, instead, verdict, wor
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     ("name", "no"),
     [("vote", False), ("append", None), ("commit", 0), ("sync", False), ("read", False)],

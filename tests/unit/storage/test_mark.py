@@ -278,6 +278,7 @@ def assert_opens(disk):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("end", ["power", "kill", "error"])
 def test_no_crash_at_any_step_makes_a_directory_refused(end, monkeypatch):
     """The next start crashes too, at a random step, and then the power fails."""

@@ -102,6 +102,7 @@ def test_a_stream_of_delayed_puts_does_not_prolong_the_search(bench):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("is_delayed", [False, True])
 def test_failing_jobs_are_read_once_and_then_take_turns_at_a_constant_cost(bench, is_delayed):
     fill(bench, "mail", 400, is_delayed=is_delayed, attempts=3)

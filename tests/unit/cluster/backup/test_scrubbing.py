@@ -116,6 +116,7 @@ def transactions(chance, page_bytes):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_backup_and_its_records_give_the_rows_of_a_plain_file_and_no_others(
     site, monkeypatch, seed

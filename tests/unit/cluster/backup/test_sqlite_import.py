@@ -172,7 +172,7 @@ def test_a_write_during_the_import_is_noticed(importer, during):
             importer.run(SHOP, progress=write)
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_a_text_that_is_not_utf8_keeps_its_bytes_and_a_repeat_has_the_same_digest(importer):
     schema = "CREATE TABLE t (x TEXT)"
     importer.write(f"{schema}; INSERT INTO t VALUES (CAST(x'e4' AS TEXT))")

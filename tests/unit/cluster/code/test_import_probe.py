@@ -41,6 +41,7 @@ def faults_of(project, prelude):
     return probe_import(Machine(objects="shop:Shop", directory=str(project)), os.environ).faults
 
 
+@pytest.mark.ci_cases(4)
 @pytest.mark.parametrize(
     ("prelude", "is_missed"),
     [

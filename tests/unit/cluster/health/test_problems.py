@@ -337,7 +337,7 @@ def mixtures(count):
         yield mixed
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_whatever_coincides_trouble_has_a_name():
     for mixed in mixtures(2000):
         found = facts(**mixed)

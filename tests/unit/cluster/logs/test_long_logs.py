@@ -133,6 +133,7 @@ def test_a_plain_tail_says_where_it_stopped(cluster, capsys, monkeypatch):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize(
     "words",
     [

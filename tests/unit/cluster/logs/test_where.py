@@ -179,7 +179,7 @@ WORDS = """role leader term votes n1 true null range . - == != < in not is and o
 level b"x" 300 1e999 1j ... \\ # "\\d" \x1b \udcff""".split()
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 @seed(1)
 @settings(max_examples=300, database=None, deadline=None)
 @given(st.lists(st.sampled_from([*WORDS, "\n"]), max_size=7).map(" ".join) | st.text())

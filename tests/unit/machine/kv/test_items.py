@@ -29,6 +29,7 @@ def restored(count):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("build", [written, restored])
 @pytest.mark.parametrize("count", [18_000, 24_000])  # the dicts are nearly full; they just grew
 def test_a_key_with_a_value_of_100_bytes_takes_at_most_300(build, count):

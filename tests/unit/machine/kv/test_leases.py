@@ -326,7 +326,7 @@ def test_leases_expire_although_leaders_change_all_the_time(bench, term_ms):
     assert bench.now_ms - began_ms >= 2000
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_expiry_keeps_pace_with_clients_that_never_pause():
     """Each round trip of the leader brings many more leases than one entry ends."""
     bench = ServerBench(1, settings=Settings(level=NEWEST.number), thorough=False)

@@ -60,6 +60,7 @@ def check_history(store, states):
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("seed", range(6))
 def test_a_store_that_is_often_full_stays_sound_through_upgrade_and_snapshots(seed):
     """A second store is restored from a snapshot now and then, and must not differ."""

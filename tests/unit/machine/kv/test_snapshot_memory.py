@@ -59,6 +59,7 @@ def test_no_step_frees_much_of_a_history_that_only_the_snapshot_holds(how, used_
 
 
 @pytest.mark.slow
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(("value_bytes", "share"), [(100, 0.4), (1_000, 0.15), (2_000, 0.1)])
 def test_a_restore_adds_little_memory_if_few_keys_changed(value_bytes, share, used_bytes):
     leader, follower = Store(), Store()

@@ -67,6 +67,7 @@ def test_what_0_4_3_gave_back_equal_is_accepted(rows, at_level_6, tmp_path):
             assert replay(row, name, log) == old["states"][name], row
 
 
+@pytest.mark.thorough
 def test_level_5_is_as_in_0_5_0(rows, at_level_6, tmp_path):
     """Results, refusals, digests and snapshots are equal, whichever of the two wrote the log."""
     own = [report(row, 5, {}) for row in rows]

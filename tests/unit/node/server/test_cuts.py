@@ -111,6 +111,7 @@ def test_a_stop_stores_nothing_that_is_not_settled(tills):
     assert (runner.stored_index, server.snapshots.taken) == (stored_index, 1)
 
 
+@pytest.mark.ci_cases(4)
 @every_form
 @pytest.mark.parametrize("edits", [[], [HIGHER_FEE]], ids=["same", "edited"])
 def test_only_a_start_with_another_build_cuts_the_log(tills, edits):

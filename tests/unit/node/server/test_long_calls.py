@@ -149,6 +149,7 @@ def test_a_lease_outlives_its_ttl_while_other_writes_and_reads_wait(bench):
     assert len({server.replica.digest() for server in bench.servers.values()}) == 1
 
 
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize(
     ("bodies", "expected"),
     [

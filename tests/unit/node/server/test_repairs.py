@@ -150,6 +150,7 @@ def test_a_failure_on_two_of_three_hosts_is_the_result_and_costs_no_quorum(nodes
     assert nodes.totals() == {1: 13, 2: 13, 3: 13}
 
 
+@pytest.mark.ci_cases(4)
 @pytest.mark.parametrize("leader", [2, 3])
 @pytest.mark.parametrize("calls", [["pay"], ["pay", "idle"], ["idle", "pay"]], ids="-".join)
 def test_a_host_on_which_a_command_fails_loses_a_tie_even_as_the_leader(nodes, leader, calls):
@@ -231,6 +232,7 @@ def test_a_forced_compaction_waits_until_a_repair_is_restored(nodes):
     assert nodes.totals() == {1: 13, 2: 13, 3: 13}
 
 
+@pytest.mark.thorough
 def test_a_repair_covers_a_large_delete_that_has_begun(nodes):
     nodes.stop(3)
     nodes.install(HIGHER_FEE)
@@ -302,6 +304,7 @@ def stalled_restore(nodes, node):
     nodes.slow.clear()
 
 
+@pytest.mark.thorough
 def test_a_forced_compaction_waits_for_a_restore_that_ends_a_large_delete(nodes):
     for batch in range(200):
         puts = tuple(Set(b"k%d-%d" % (batch, number), b"v") for number in range(100))
@@ -379,6 +382,7 @@ def test_calls_that_each_need_a_repair_are_answered_within_the_default_timeout(n
         assert nodes.result("pay", request) == total
 
 
+@pytest.mark.ci_cases(1)
 @both_kinds
 def test_replies_leave_while_a_steady_load_keeps_a_follower_in_repair(nodes):
     for node, edit in {1: HIGHER_FEE, 2: OTHER_FEE, 3: ("amount + 1", "amount + 13")}.items():

@@ -125,6 +125,7 @@ def test_a_replay_that_no_record_covers_is_named(nodes, events):
     assert "replay.unchecked" in events
 
 
+@pytest.mark.ci_cases(1)
 @databases
 def test_the_notes_of_a_database_vouch_for_their_entries(nodes):
     nodes.down |= {2, 3}
@@ -259,6 +260,7 @@ def test_a_node_whose_store_has_diverged_is_repaired_at_the_next_call(nodes, nod
     assert len({server.replica.running_digest for server in nodes.live}) == 1
 
 
+@pytest.mark.ci_cases(3)
 @every_form
 def test_a_snapshot_replaces_unsettled_state_and_the_replies_from_it(nodes):
     nodes.stop(3)
@@ -466,6 +468,7 @@ def test_a_start_with_a_member_down_waits_a_second_at_most(nodes):
     assert nodes.call("pay", 1) == 13
 
 
+@pytest.mark.ci_cases(3)
 @every_form
 def test_snapshots_are_taken_under_load_while_builds_differ(nodes):
     limits = Limits(snapshots=SnapshotLimits(min_log_bytes=2000))

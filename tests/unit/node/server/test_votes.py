@@ -167,6 +167,7 @@ BUGS = {
 }
 
 
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_result_changes_only_with_a_planted_bug(bug):
     scene, patches = BUGS[bug]
@@ -280,6 +281,7 @@ def test_the_odd_node_names_the_first_command_that_differs(nodes, odd):
     assert nodes.totals() == {1: 13, 2: 13, 3: 13}
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("size", [2, 3, 5])
 @pytest.mark.parametrize("form", [FORMS[0], FORMS[2]], ids=str)
 def test_a_command_that_draws_a_number_has_one_result_and_stops_no_node(events, form, size):
@@ -315,6 +317,7 @@ def test_a_leader_saves_a_result_that_only_it_has_before_a_follower_asks(nodes):
     assert len({*nodes.totals().values()}) == 1
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("form", [FORMS[0], FORMS[2]], ids=str)
 def test_followers_wait_for_a_lost_leader_that_alone_has_the_result(events, form):
     with closing(Voters(3, form)) as nodes:

@@ -51,6 +51,7 @@ MISTAKES = [
 ]
 
 
+@pytest.mark.ci_cases(4)
 @pytest.mark.parametrize("name", SCHEMAS)
 def test_four_times_the_rows_take_four_times_the_steps(site, monkeypatch, name):
     steps = []

@@ -53,6 +53,7 @@ has_begun.wait()
 """
 
 
+@pytest.mark.thorough
 def test_a_finalizer_closes_a_connection_in_whose_call_python_has_stopped_a_thread():
     done = subprocess.run(
         [sys.executable, "-c", SHARED], capture_output=True, text=True, check=False, timeout=60

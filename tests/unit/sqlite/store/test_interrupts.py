@@ -117,6 +117,7 @@ def test_rules_6_and_7_no_interrupt_leaves_half_a_statement_or_a_turn(
     assert {"_run", "read", "write"} <= places
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize(
     "stride",
     [pytest.param(29, marks=pytest.mark.slow), pytest.param(5, marks=pytest.mark.thorough)],

@@ -150,7 +150,7 @@ def test_a_mistake_in_a_script_is_no_violation(script, text, capsys):
     assert text in capsys.readouterr().err
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_nothing_is_declared_clean_without_asserts():
     command = [sys.executable, "-O", "-m", "zraft", "sim", "explore", "reads-crashes"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
