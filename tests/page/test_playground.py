@@ -25,6 +25,7 @@ SERVE = "import sys, scripts.website.playground as it; it.serve(it.Path(sys.argv
 STORY = """[...document.querySelectorAll("#text li")].map(row =>
     [parseFloat(row.firstChild.textContent), row.lastChild.textContent])"""
 READER = Path(__file__).with_name("reader.js").read_text()
+PROGRESS = "missed ? 'over' : document.querySelector('#lesson .line i').style.width"
 LOADING = "document.getElementById('source').textContent.includes('loading')"
 
 
@@ -72,7 +73,16 @@ def go(page, view):
 def finish_lesson(page):
     """Skip through the lesson that is open; return what was never on the screen: see reader.js."""
     page.evaluate(f"missed = null; void ({READER})().then(texts => missed = texts)")
-    return wait_until("the lesson ends", lambda: page.evaluate("missed"), timeout_ms=LOAD_MS)
+    before = None
+
+    def moved():
+        now = page.evaluate(PROGRESS)
+        return None if now == before else now
+
+    # Figure 16 simulates 240 elections, so the deadline is for each step and not for the lesson.
+    while (missed := page.evaluate("missed")) is None:
+        before = wait_until("the lesson goes on", moved, timeout_ms=LOAD_MS)
+    return missed
 
 
 def test_a_visitor_kills_the_leader_goes_back_and_splits_the_network(browser, url):
