@@ -72,7 +72,7 @@ function links(state, nodes, { places }) {
   );
 }
 
-function summary(nodes, { x, y, free }) {
+function summary(nodes, { x, y, width, free }) {
   const up = nodes.filter(node => node.up).length;
   const leader = leaderOf(nodes);
   const title = leader
@@ -81,7 +81,8 @@ function summary(nodes, { x, y, free }) {
   const more = leader
     ? pick([`${leader.name} leads`, `${leader.name} 领导`])
     : pick([`${up} of ${nodes.length} are up`, `${nodes.length} 个中有 ${up} 个在运行`]);
-  const at = free ? { x, y } : { x: 24, y: 36 };
+  const corner = width < 480 ? { x: 12, y: 20 } : { x: 24, y: 36 }; // on a phone, the last node is close
+  const at = free ? { x, y } : corner;
   return [
     { tag: "text", class: leader ? "term" : "term none", x: at.x, y: at.y, text: title },
     { tag: "text", class: "more", x: at.x, y: at.y + 20, text: more },
