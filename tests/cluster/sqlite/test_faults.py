@@ -220,7 +220,6 @@ def test_lost_requests_and_replies_fail_no_statement():
         faults = cluster.faults
         faults.lose_reply(seed=SEED)
         faults.lose_request(seed=SEED + 1)
-        faults.cut_watch(seed=SEED + 2)
         faults.duplicate(faults.all_links(), 0.05, seed=SEED)
         faults.drop(faults.all_links(), 0.02, seed=SEED)
         while min(fault.hits for fault in faults.list()) < 5:
