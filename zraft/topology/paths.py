@@ -28,6 +28,7 @@ import os
 import re
 import tomllib
 from collections.abc import Callable, Iterable, Mapping
+from functools import lru_cache
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -458,6 +459,9 @@ def _digest(directory: Path) -> str:
     return hashlib.sha256(os.fsencode(os.path.realpath(directory))).hexdigest()[:8]
 
 
+_parse_toml = lru_cache(maxsize=1)(tomllib.loads)  # it takes 3 ms, and a client asks twice
+
+
 def read_cluster_file(directory: Path) -> ClusterFile:
     """Return the cluster file of a cluster's directory.
 
@@ -476,7 +480,7 @@ def read_cluster_file(directory: Path) -> ClusterFile:
             raise
         raise _no_cluster(path) from None
     try:
-        fields = tomllib.loads(text)
+        fields = _parse_toml(text)
         if isinstance(fields.get("format"), int) and fields["format"] > NEWEST_FORMAT:
             raise ForeignDataError(
                 f"{path} has format {fields['format']}",

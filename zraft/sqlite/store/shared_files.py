@@ -90,7 +90,10 @@ def _open_private(path: str | Path, flags: int) -> int:
 
 
 def _files(folder: Path) -> list[Path]:
-    return list(folder.glob(f"*{SUFFIX}"))
+    paths: list[Path] = []
+    with ignoring_disk_errors():  # no `glob`, whose import costs a new process 2 ms
+        paths += folder.iterdir()
+    return [path for path in paths if path.suffix == SUFFIX]
 
 
 def _lock(fd: int, kind: int) -> bool:
