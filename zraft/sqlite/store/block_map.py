@@ -19,6 +19,7 @@ SAVE_AFTER_COMMITS = 128  # far fewer than the store keeps hints
 SAVE_AFTER_SHARE = 256  # of the blocks. To save the map costs less than to fetch so many
 SAVE_AFTER_BLOCKS = 32
 SWEEP_AFTER_TRANSACTIONS = 2048  # so that each pays for a quarter of a slot
+SWEEP_AFTER_GAP = 32  # transactions, while the file is likely to have old blocks
 
 
 class BlockMap:
@@ -31,11 +32,13 @@ class BlockMap:
         """How many hashes are not 0."""
         self.listed: set[int] = set()
         """The parts of the file whose hashes a reader has asked for."""
+        self.unswept = 0
+        """After a gap, how many blocks the sweep has yet to check."""
         self._origin, self._refused = origin, Saved()
         self._compared_at = origin.commit or -SAVE_AFTER_COMMITS
         self._learnt = 0  # hashes, since then
         self._transactions = 0
-        self._first_turn = int.from_bytes(os.urandom(4))  # each process begins elsewhere
+        self._turn = int.from_bytes(os.urandom(4))  # each process begins elsewhere
 
     def get(self, number: int, version: int) -> bytes | None:
         """Return a block as it is in a version, or None."""
@@ -77,8 +80,10 @@ class BlockMap:
     def sweep_turn(self) -> int:
         """Count a transaction. Return 0, or now and then the next number of a sweep."""
         self._transactions += 1
-        turns, rest = divmod(self._transactions, SWEEP_AFTER_TRANSACTIONS)
-        return 0 if rest else self._first_turn + turns
+        if self._transactions % (SWEEP_AFTER_GAP if self.unswept > 0 else SWEEP_AFTER_TRANSACTIONS):
+            return 0
+        self._turn += 1
+        return self._turn
 
     # The processes of a host pass the best map around, in the file.
 

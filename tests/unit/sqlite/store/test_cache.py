@@ -376,13 +376,35 @@ def test_rule_10_a_hint_erases_deleted_rows(site, secret, sql):
 
 
 def test_rule_10_a_sweep_erases_the_rows_that_were_deleted_in_a_gap(site, secret, monkeypatch):
-    monkeypatch.setattr(block_map, "SWEEP_AFTER_TRANSACTIONS", 3)
+    monkeypatch.setattr(block_map, "SWEEP_AFTER_GAP", 3)
     site.connect().executescript("PRAGMA secure_delete = ON; DELETE FROM cards")
     lose_hints(site)
     for _ in range(3):
         assert holds(SECRET)
         one(secret)
     assert (holds(SECRET), read_anew(site)[1] < 2) == (False, True)
+
+
+def test_rule_10_the_sweep_slows_down_once_it_has_checked_all_slots(site, idle, monkeypatch):
+    monkeypatch.setattr(block_map, "SWEEP_AFTER_GAP", 1)
+    db = idle.connect()
+    site.connect().execute("UPDATE wide SET v = 1 WHERE rowid = 7")
+    lose_hints(site)
+    one(db)
+    idle.requests.clear()
+    one(db)
+    assert idle.kinds() == ["read"]
+
+
+def test_rule_10_a_sweep_erases_the_rows_of_a_late_writer(site, secret, monkeypatch):
+    (path,) = files()
+    late = contents(path)[1]
+    site.connect().executescript("PRAGMA secure_delete = ON; DELETE FROM cards")
+    one(secret)
+    overwrite(path, FIRST_SLOT, late)
+    monkeypatch.setattr(block_map, "SWEEP_AFTER_TRANSACTIONS", 1)
+    one(secret)
+    assert not holds(SECRET)
 
 
 @pytest.mark.parametrize("how", ["dropped here", "dropped elsewhere", "replaced"])
