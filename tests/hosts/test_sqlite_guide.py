@@ -1,9 +1,9 @@
 """The guide to `zraft.sqlite` works as it is written: a Django project moves to three hosts."""
 
 import os
-import re
 import shlex
 import sqlite3
+import subprocess
 import sys
 from contextlib import closing
 from pathlib import Path
@@ -19,6 +19,23 @@ pytestmark = [pytest.mark.cluster, pytest.mark.thorough, pytest.mark.needs("name
 
 GUIDE = section("build/sqlite.md", "Move a project to three hosts", subsections=True)
 ADD_USER = "from django.contrib.auth.models import User; User.objects.create(username={!r})"
+COUNT = """
+import sqlalchemy, zraft.sqlite
+engine = sqlalchemy.create_engine("sqlite+zraft:///shop")
+for run in (zraft.sqlite.connect("shop").execute, engine.connect().exec_driver_sql):
+    print(*run("SELECT count(*) FROM auth_user").fetchone())
+"""
+VISIT = """
+import os, zraft.sqlite
+db = zraft.sqlite.connect("shop", timeout=20, isolation_level=None)
+db.execute("CREATE TABLE visits (number)")
+print("committing", flush=True)
+committed = 0
+while not os.path.exists("restarted"):
+    committed += db.execute("INSERT INTO visits VALUES (?)", [committed]).rowcount
+print("missing rows:", committed - db.execute("SELECT count(*) FROM visits").fetchone()[0])
+db.execute("DROP TABLE visits")
+"""
 
 
 class ReaderOnHosts(Reader):
@@ -47,7 +64,7 @@ def users_in(path):
 
 def test_the_guide_from_top_to_bottom_and_then_without_a_host(tmp_path):
     to_import, from_setting = GUIDE.split("## 4. ")
-    django, sqlalchemy, plain, _visit = python_blocks(from_setting, 4)
+    (django,) = python_blocks(from_setting, 1)
     with hosts(3, {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}) as made:
         reader = ReaderOnHosts(tmp_path, made)
         reader.type("python -m django startproject project .; python manage.py migrate")
@@ -56,20 +73,23 @@ def test_the_guide_from_top_to_bottom_and_then_without_a_host(tmp_path):
         with (reader.directory / "project/settings.py").open("a") as settings:
             settings.write(django)
         reader.add_user("bob", "b")
-        to_export, undoing = from_setting.split("## 8. ")
-        reader.follow(to_export)
+        to_kill, from_kill = from_setting.split("## 6. ")
+        reader.follow(to_kill)
+        (reader.directory / "visit.py").write_text(VISIT)
+        line = f"env -C {reader.directory} python visit.py"
+        with made[1].running(line, stdout=subprocess.PIPE) as visiting:
+            assert visiting.stdout.readline() == "committing\n"
+            to_export, exporting = from_kill.split("## 7. ")
+            reader.follow(to_export)
+            (reader.directory / "restarted").touch()
+            assert visiting.communicate(timeout=120)[0] == "missing rows: 0\n"
+        reader.follow(exporting)
 
         reader.type("zraft cluster wait --for converged --timeout 50s")
         made[0].power_off()
-        reader.type("zraft sqlite shell shop 'DELETE FROM auth_user' --timeout 50s", "b")
-        time = reader.type("zraft sqlite undo shop --limit 1 --field commits.0.time", "b").strip()
-        reader.follow(re.sub(r"--at \S+", f"--at {time}", undoing))
+        reader.type("zraft sqlite shell shop 'SELECT * FROM auth_user' --timeout 50s", "b")
         reader.add_user("eve", "c")
-        (reader.directory / "count.py").write_text(
-            f"import sqlalchemy\n{sqlalchemy}{plain}"
-            "for run in (db.execute, engine.connect().exec_driver_sql):\n"
-            "    print(*run('SELECT count(*) FROM auth_user').fetchone())\n"
-        )
+        (reader.directory / "count.py").write_text(COUNT)
         assert reader.type("python count.py", "b") == "3\n3\n"
     assert users_in(reader.directory / "db.sqlite3") == ["ada"]
     assert users_in(reader.directory / "copy.sqlite3") == ["ada", "bob"]
