@@ -23,9 +23,9 @@ from zraft import clock
 from zraft.cluster.control import Cluster
 
 OTHER = "the other release"
-# At the end of the path, so that another release gets these scripts, but keeps its own zraft.
+# Another release gets these scripts, but first imports its own zraft.
 WORKER = (
-    f"import runpy, sys; sys.path.append({str(BUILD.parent)!r});"
+    f"import runpy, sys, zraft; sys.path.insert(0, {str(BUILD.parent)!r});"
     f" runpy.run_module({loads.__name__!r}, run_name='__main__')"
 )
 PEERS = {"dqlite": servers.dqlite, "PostgreSQL": servers.postgres}
