@@ -76,6 +76,9 @@ class TurnBench(StoreBench):
 
     last_id = applied
 
+    def expect_proposal(self, now_ms):
+        pass
+
     def propose(self, commands, now_ms):
         first = EntryId(self.entries + 1, self.term)
         for command in commands:

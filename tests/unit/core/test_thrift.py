@@ -9,6 +9,7 @@ import pytest
 from zraft.core.messages import AppendEntries
 from zraft.core.model import ChangeKind, Settings
 from zraft.core.thrift import (
+    EXPECTED_MS,
     GAP_MS,
     LATE_MS,
     MAX_DEFER_MS,
@@ -126,6 +127,15 @@ def test_after_a_burst_everyone_is_caught_up_and_the_next_write_goes_to_all():
     assert cluster.is_current(2)
     assert cluster.is_current(3)
     cluster.write()
+    assert cluster.is_current(3)
+
+
+def test_an_announced_proposal_prolongs_a_burst_once():
+    cluster = in_burst()
+    cluster.raft(1).expect_proposal(now_ms=cluster.now_ms)
+    cluster.wait(EXPECTED_MS)
+    assert cluster.deferred() == [3]
+    cluster.wait(1)
     assert cluster.is_current(3)
 
 

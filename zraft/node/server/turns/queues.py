@@ -222,6 +222,7 @@ class Queues:
         decision = queue.decide(keys, now_ms)
         if isinstance(decision, Waiter):
             self._answer(decision.ticket, self._grant(queue, decision.take, keys[0]))
+            self._raft.expect_proposal(now_ms=now_ms)
         elif decision is not None:
             is_put = decision is Change.PUT
             index = self._put(queue, now_ms) if is_put else self._delete(keys[0], now_ms)
