@@ -14,8 +14,9 @@ from zraft.client.net.threads import Process
 from zraft.errors import Compacted, Full, InvalidCommand, PermissionDenied, Unsupported
 from zraft.machine.levels import WITH_TURNS, Level
 from zraft.protocol.turns import LEADERS_LEASE
+from zraft.sqlite.store import write_lock
 from zraft.sqlite.store.database import StoredDatabase
-from zraft.sqlite.store.layout import State
+from zraft.sqlite.store.layout import State, decode_blocks
 
 INCREMENT = "UPDATE t SET v = v + 1"
 THIS_PROCESS = f"pid {os.getpid()} on {socket.gethostname()}"
@@ -361,6 +362,24 @@ def test_speed_rule_2_a_waiter_needs_no_read(site):
     db.execute(INCREMENT)
     assert process.kinds() == ["take", "write"]
     assert site.rows() == [(2,)]
+
+
+@pytest.mark.parametrize(("host", "decodes"), [("web1", False), ("web2", True)])
+def test_speed_rule_2_a_writer_decodes_only_the_blocks_of_other_hosts(
+    site, monkeypatch, host, decodes
+):
+    process, decoded = site.process("web1"), []
+    db, other = process.connect(), site.process(host).connect()
+    db.execute(INCREMENT)
+    other.execute(INCREMENT)
+    process.kinds()
+    monkeypatch.setattr(
+        write_lock,
+        "decode_blocks",
+        lambda *items: decoded.extend(items[0]) or decode_blocks(*items),
+    )
+    db.execute(INCREMENT)
+    assert (process.kinds(), bool(decoded), one(db)) == (["take", "write"], decodes, 3)
 
 
 @pytest.mark.usefixtures("way")

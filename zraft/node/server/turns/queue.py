@@ -24,7 +24,7 @@ TURN_MS = 6500
 """For so long a writer that is killed or paused keeps the key. A running one takes it over."""
 IDLE_MS = 5000
 """For so long the key stays without a writer. Putting it costs the next one an entry."""
-RECENT_BLOCKS = 12
+RECENT_BLOCKS = 40
 
 _SINCE = attrgetter("since_ms")
 
