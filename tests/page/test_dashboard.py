@@ -181,18 +181,23 @@ def test_after_random_faults_under_load_the_page_agrees_with_the_status(browser,
 
 def test_why_has_its_answer_after_a_minute_of_steady_writes(browser, live, tmp_path):
     """A paused picture stays as it is, and a recording has the same answer."""
-    picture = "[stage, logs, sentence, clock, causes].map(part => part.textContent)"
+    picture = """[
+        ...[stage, sentence, clock, causes].map(part => part.textContent),
+        Math.max(...[...logs.querySelectorAll("[data-entry]")].map(e => parseInt(e.dataset.entry))),
+    ]"""
     with dashboard(browser, live) as page, writes(live, pause_s=0.02):
         commit_more(live, 300)
         old = live.leader()
         live.cluster.act("kill", [old])
         elected = successor_of(live, old)
         go_back_to(page, elected)
-        commit_more(live, 300)  # the descriptions of the entries come later than the events
-        paused = page.evaluate(picture)
+        commit_more(live, 300)
+        # The descriptions of the entries are read now and then, so they may come at any time.
+        paused, is_described = page.evaluate(picture), "value" in page.text_content("#logs")
         minute = re.compile(r"^([6-9]\d|\d{3}) s behind")
         expect(page.locator("#lag")).to_have_text(minute, timeout=2 * PATIENCE_MS)
         assert page.evaluate(picture) == paused
+        assert "value" in page.text_content("#logs") or not is_described
         go_back_to(page, elected)
         expect(page.locator("#causes li").last).to_contain_text(f"{old} is dead: SIGKILL.")
     run(live, "dashboard", "export", tmp_path / "run.html")
