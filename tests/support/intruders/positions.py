@@ -32,9 +32,11 @@ class _Place:
 
 def _method(frame):
     owner, _, name = frame.f_code.co_qualname.rpartition(".")
-    if (owner, name) == ("Calls", "_run"):
+    if (owner, name) == ("File", "read"):  # SQLite calls it directly
+        return "VFS.read"
+    if (owner, name) == ("Calls", "run"):
         function = frame.f_locals["function"]
-        return "VFS." + getattr(function, "func", function).__name__
+        return "VFS." + getattr(function, "func", function).__name__.lstrip("_")
     is_public = not name.startswith("_") or name.startswith("__")
     return f"{owner}.{name}" if owner in {"Connection", "Cursor"} and is_public else None
 

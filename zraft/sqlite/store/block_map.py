@@ -5,7 +5,7 @@ were put back gives the same revisions to other bytes.
 
 Connections read different snapshots at the same time, with one map. So the commits that it learns
 of are numbered, and it notes the *version* in which each entry last changed. An entry is right for
-the snapshots from that version on. Only `get` works without the cache's mutex.
+the snapshots from that version on. Only a `Lookup` works without the cache's mutex.
 """
 
 import os
@@ -39,13 +39,6 @@ class BlockMap:
         self._learnt = 0  # hashes, since then
         self._transactions = 0
         self._turn = int.from_bytes(os.urandom(4))  # each process begins elsewhere
-
-    def get(self, number: int, version: int) -> bytes | None:
-        """Return a block as it is in a version, or None."""
-        # In this order, because a change puts the version first.
-        if (item_hash := self.hashes[number]) and self.versions[number] <= version:
-            return self.slots.get(number, item_hash)
-        return None
 
     def is_in_doubt(self, number: int) -> bool:
         """Return whether the host has a block, of which we know neither the hash nor a change."""

@@ -7,6 +7,7 @@ A signal's exception can strike before the first line of a function, where no `t
 counts the calls that begin, and Python counts those that end well.
 """
 
+import operator
 from collections.abc import Callable
 from functools import lru_cache, partial
 from typing import Any
@@ -26,28 +27,33 @@ class Calls:
 
     def __init__(self, explain: Callable[[ZraftError], apsw.Error]) -> None:
         self._explain = explain
-        # It only counts its misses, and does so in C. Each read of a page asks for them, so `max`
+        # It only counts its misses, and does so in C. A writer asks for them at each page, so `max`
         # stands in for the slow named tuple of `cache_info`, whose other numbers stay 0.
-        self._begin = _LruCache(self._run, 0, False, max)
-        self._ended = 0
+        self._begin = _LruCache(operator.call, 0, False, max)
+        self.ended = 0
 
     def counted(self, function: Callable[..., Any]) -> Callable[..., Any]:
         """Return the function to give to SQLite. It also translates the client's errors."""
+        return partial(self._begin, self.run, function)
+
+    def begun(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Do the same for a function that ends its call itself, by `run` or by raising `ended`."""
         return partial(self._begin, function)
 
     @property
     def failures(self) -> int:
         """How many calls have failed so far. Ask from within a call."""
         begun: int = self._begin.cache_info()
-        return begun - 1 - self._ended
+        return begun - 1 - self.ended
 
-    def _run(self, function: Callable[..., Any], *arguments: Any) -> Any:
+    def run[Result](self, function: Callable[..., Result], *arguments: Any) -> Result:
+        """Do the work of a call that has begun, and end it."""
         try:
             result = function(*arguments)
         except _REFUSALS:
-            self._ended += 1
+            self.ended += 1
             raise
         except ZraftError as error:
             raise self._explain(error) from error
-        self._ended += 1
+        self.ended += 1
         return result

@@ -79,7 +79,7 @@ def _methods_of(file: File, owner: Owner) -> SimpleNamespace:
         xUnlock=counted(file.unlock),
         xClose=counted(file.close),
         xFileSize=counted(file.size),
-        xRead=counted(file.read),
+        xRead=owner.calls.begun(file.read),
         xWrite=counted(file.write),
         xTruncate=counted(file.truncate),
         xFileControl=counted(file.control),

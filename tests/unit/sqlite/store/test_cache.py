@@ -14,7 +14,7 @@ from zraft.errors import InvalidCommand
 from zraft.machine.kv import txn
 from zraft.machine.kv.keyspace import item_hash
 from zraft.sqlite.admin.catalog import database_in, summary
-from zraft.sqlite.store import block_map, layout, shared_files, slots, writer
+from zraft.sqlite.store import block_map, layout, lookup, shared_files, slots, writer
 from zraft.sqlite.store.layout import BLOCK_BYTES, State
 from zraft.sqlite.store.slots import FIRST_SLOT, SLOT_BYTES
 
@@ -67,6 +67,23 @@ def lose_hints(site):
 
 def test_a_new_process_finds_the_blocks_of_its_host(site, idle):
     assert read_anew(site) == (0, 0)
+
+
+def test_a_scan_reads_many_slots_at_a_time(site, idle, monkeypatch):
+    reads, preadv = [], os.preadv
+    monkeypatch.setattr(os, "preadv", lambda *given: reads.append(given) or preadv(*given))
+    assert read_anew(site) == (0, 0)
+    assert ROWS // lookup.RUN_SLOTS < len(reads) < ROWS // 4
+
+
+def test_a_slot_that_is_filled_after_a_scan_has_read_ahead_is_found(site, idle):
+    (path,), snapshot = files(), idle.cluster.cache.newest("db")
+    offset, filled = FIRST_SLOT + 20 * SLOT_BYTES, contents(path)[1][20 * SLOT_BYTES :]
+    overwrite(path, offset, bytes(SLOT_BYTES))
+    scan = lookup.Lookup(snapshot.map, snapshot.version)
+    assert all(map(scan.get, range(10, 20)))
+    overwrite(path, offset, filled)
+    assert scan.get(20) == filled[:BLOCK_BYTES]
 
 
 def test_a_new_process_finds_what_its_host_has_committed(site, monkeypatch):
@@ -274,7 +291,16 @@ def test_rule_6_a_saved_map_with_an_entry_of_an_earlier_one_is_refused(site, idl
 
 
 @pytest.mark.parametrize(
-    "call", ["os.open", "os.pread", "os.pwritev", "os.fstatvfs", "os.ftruncate", "fcntl.flock"]
+    "call",
+    [
+        "os.open",
+        "os.pread",
+        "os.preadv",
+        "os.pwritev",
+        "os.fstatvfs",
+        "os.ftruncate",
+        "fcntl.flock",
+    ],
 )
 def test_rule_7_a_failing_disk_fails_no_query(site, call):
     def fail(*_, **__):

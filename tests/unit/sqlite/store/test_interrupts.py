@@ -12,6 +12,7 @@ import pytest
 from tests.support.sqlite_bench import KEYS, one
 from zraft.sqlite import store
 from zraft.sqlite.store import block_map
+from zraft.sqlite.store.file import File
 from zraft.sqlite.store.write_lock import WriteLock
 
 SOURCE = str(Path(store.__file__).parent)
@@ -48,7 +49,9 @@ def at_start_of_call(name):
     """Strike before the first line of the call from SQLite to a function."""
 
     def is_due(frame):
-        function = frame.f_locals.get("function") if frame.f_code.co_name == "_run" else None
+        function = frame.f_locals.get("function") if frame.f_code.co_name == "run" else None
+        if frame.f_code.co_qualname == "File.read":  # SQLite calls it directly
+            function = File.read
         return getattr(getattr(function, "func", function), "__name__", "") == name
 
     return striking(is_due)
@@ -114,7 +117,7 @@ def test_rules_6_and_7_no_interrupt_leaves_half_a_statement_or_a_turn(
         if not struck:
             break
         places.update(struck)
-    assert {"_run", "read", "write"} <= places
+    assert {"run", "read", "write"} <= places
 
 
 @pytest.mark.ci_cases(2)
