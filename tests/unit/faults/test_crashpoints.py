@@ -6,7 +6,6 @@ import re
 import signal
 import subprocess
 import sys
-import timeit
 from pathlib import Path
 
 import pytest
@@ -15,7 +14,6 @@ from zraft.faults import crashpoints
 
 ROOT = Path(__file__).parents[3]
 PASSAGE = re.compile(r'crashpoints\.reach\(f?"([^"]+)"\)')
-FREE_NS = 500  # a call that compares takes about 50; anything that looks something up takes more
 
 
 def test_the_list_and_the_code_name_the_same_points() -> None:
@@ -28,16 +26,12 @@ def test_the_list_and_the_code_name_the_same_points() -> None:
     assert len(found) >= 20
 
 
-def test_an_unused_point_costs_next_to_nothing() -> None:
-    """One comparison, in nanoseconds, best of several."""
-    count = 100_000
-    passed = timeit.repeat(
-        "crashpoints.reach('x')",
-        globals={"crashpoints": crashpoints},
-        number=count,
-        repeat=7,
-    )
-    assert min(passed) / count * 1e9 < FREE_NS
+def test_an_unused_point_calls_nothing() -> None:
+    events = []
+    sys.setprofile(lambda _frame, event, _argument: events.append(event))
+    crashpoints.reach("x")
+    sys.setprofile(None)
+    assert events == ["call", "return", "c_call"]  # the last one ends the profile
 
 
 def test_only_the_armed_point_kills() -> None:
