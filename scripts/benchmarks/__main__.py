@@ -31,7 +31,7 @@ def main() -> int:
         ("bars", bars, "start, failover and throughput against thresholds; exit 8 on a miss"),
         ("bytecodes", bytecodes, "the bytecodes that a request costs, by process and function"),
         ("jobs", jobs, "jobs per second of a queue, beside RQ on Redis"),
-        ("sqlite", speed, "reads and commits of zraft.sqlite, beside dqlite and PostgreSQL"),
+        ("sqlite", speed, "zraft.sqlite beside dqlite, PostgreSQL and a file"),
         ("sqlite-pages", pages, "pages of Django and SQLAlchemy, beside a file and PostgreSQL"),
         ("sqlite-size", size, "time and memory of zraft.sqlite with 20 MB and 500 MB"),
         ("sqlite-large", large, "processor time of a large database, beside a local file's"),

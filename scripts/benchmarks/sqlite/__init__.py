@@ -9,6 +9,6 @@ size        `bench sqlite-size`: time and memory, for large databases
 large       `bench sqlite-large`: scans and lookups in a large database, beside a local file
 mailbox     its database and statements
 statements  the process that runs them
-servers     dqlite, PostgreSQL and another release
+servers     dqlite, PostgreSQL, a file and another release
 timing      the time of a call, and the ratio of two contenders
 """

@@ -27,6 +27,8 @@ class Session:
         elif system == "dqlite":
             connect = import_module("dqlitedbapi").connect
             self._db = connect(address, database="bench", timeout=30, busy_timeout=30)
+        elif system == "file":
+            self._db = import_module("sqlite3").connect(address, timeout=30, isolation_level=None)
         else:
             connect = import_module("zraft.sqlite").connect
             self._db = connect("bench", timeout=30, isolation_level=None, cluster=address)

@@ -1,11 +1,12 @@
-"""Three servers of dqlite, PostgreSQL or another zraft. Each function yields an address."""
+"""Three servers of dqlite, PostgreSQL or another zraft, or a file. Each yields an address."""
 
 import os
 import shutil
 import socket
+import sqlite3
 import subprocess
 import tempfile
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -26,6 +27,15 @@ def release(python):
         yield "other"
     finally:
         run([*cluster, "down", "--purge", "--yes"])
+
+
+@contextmanager
+def file(place):
+    """In WAL mode, as a site would have it. Each commit is synced."""
+    path = place.make("file") / "bench.db"
+    with closing(sqlite3.connect(path)) as db:
+        db.execute("PRAGMA journal_mode = WAL")
+        yield str(path)
 
 
 @contextmanager

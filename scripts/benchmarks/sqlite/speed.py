@@ -1,4 +1,4 @@
-"""`bench sqlite`: `zraft.sqlite` beside dqlite and PostgreSQL, each with three servers.
+"""`bench sqlite`: `zraft.sqlite` beside dqlite and PostgreSQL, with three servers each, and a file.
 
 This needs Debian's packages go-dqlite and postgresql, and from PyPI psycopg and dqlite-dbapi.
 docs/reference/performance.md has the method.
@@ -28,7 +28,7 @@ WORKER = (
     f"import runpy, sys, zraft; sys.path.insert(0, {str(BUILD.parent)!r});"
     f" runpy.run_module({loads.__name__!r}, run_name='__main__')"
 )
-PEERS = {"dqlite": servers.dqlite, "PostgreSQL": servers.postgres}
+PEERS = {"dqlite": servers.dqlite, "PostgreSQL": servers.postgres, "file": servers.file}
 
 
 class Row(NamedTuple):
