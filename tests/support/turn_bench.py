@@ -18,7 +18,7 @@ from zraft.protocol.client import Consistency, Flag, Request
 class TurnBench(StoreBench):
     """It also stands in for the core and the replica that the queues use."""
 
-    term, takes_proposals, is_mid_entry, level = 1, True, False, NEWEST
+    term, takes_proposals, is_mid_entry, level, rights_digest = 1, True, False, NEWEST, 0
 
     def __init__(self, kind):
         super().__init__(kind)

@@ -2,24 +2,30 @@
 
 import pytest
 
+from tests.support.deploys import Echo
 from tests.support.server_bench import ServerBench
+from tests.support.users import tenant, under
 from zraft.core.model import Settings
 from zraft.machine.kv import commands as kv
 from zraft.machine.kv.results import decode_txn_result
 from zraft.machine.levels import WITH_TURNS
+from zraft.machine.rights import messages as m
+from zraft.machine.rights.ranges import Mode
 from zraft.node.server.turns import queue, queues
 from zraft.protocol import turns
-from zraft.protocol.client import Code, Consistency, Flag
+from zraft.protocol.client import Code, Consistency, Flag, as_user
+from zraft.protocol.entries import pack
 from zraft.protocol.turns import LEADERS_LEASE, Ask, Leave, Take
 from zraft.transport.base import PeerDown
 
 PREFIX = b"sqlite/db/"
 OTHER_LEASE = 7
+USER = as_user(2)  # the first one that is added
 
 
 class Bench(ServerBench):
-    def __init__(self, nodes=3, level=WITH_TURNS):
-        super().__init__(nodes, settings=Settings(level=level))
+    def __init__(self, nodes=3, level=WITH_TURNS, **options):
+        super().__init__(nodes, settings=Settings(level=level), **options)
         self.run_for(1000)
 
     @property
@@ -65,6 +71,11 @@ class Bench(ServerBench):
     def keys(self):
         items = self.server.replica.machine.items_in(PREFIX + b"l/", PREFIX + b"l0")
         return [item.key for item in turns.in_order(items)]
+
+    def change_users(self, *changes):
+        for change in changes:
+            self.request(self.leader(), pack(change), flags=Flag.USERS)
+        self.settle()
 
     def hand_over(self):
         self.server.transfer(self.follower(), now_ms=self.now_ms)
@@ -304,6 +315,27 @@ def test_a_client_cannot_give_the_leaders_lease_a_shorter_life(bench):
     grant = bench.hold(b"a")
     bench.run_for(2500)
     assert bench.commit(grant)
+
+
+@pytest.mark.parametrize("right", [under(PREFIX, Mode.READ), under(PREFIX + b"l/")])
+def test_a_user_needs_both_rights_on_the_whole_database(bench, right):
+    bench.change_users(*tenant("app", right))
+    assert (bench.grant(bench.take(b"a", flags=USER)).needs_key, bench.keys()) == (True, [])
+
+
+def test_rule_7_a_waiter_that_has_lost_its_rights_gets_neither_the_turn_nor_blocks(bench):
+    bench.change_users(*tenant("app", under(PREFIX)))
+    first = bench.hold(b"a", flags=USER)
+    revoked, behind = bench.take(b"b", flags=USER), bench.take(b"c")
+    bench.change_users(m.DeleteRole("app"))
+    bench.commit(first, kv.Put(PREFIX + b"b/0", b"secret"))
+    assert bench.grant(revoked) == turns.Grant(needs_key=True)
+    assert bench.grant(behind).key_revision
+
+
+def test_a_cluster_without_the_store_goes_on():
+    bench = Bench(machine=Echo)
+    assert bench.grant(bench.take(b"a")).needs_key
 
 
 def test_a_malformed_request_is_refused(bench):

@@ -52,6 +52,7 @@ class Queues:
         self._leadership: Leadership | None = None
         self._stale: dict[Queue, None] = {}  # those to look at
         self._revision = 0  # up to which the changes of keys were followed
+        self._rights_digest = 0  # of the rights that all waiters were checked against
         self._renew_ms = 0
         self._ended: dict[bytes, None] = {}  # a late copy must not get a turn that goes unused
 
@@ -94,7 +95,10 @@ class Queues:
                 self._queue(prefix, now_ms).holder = Holder(b"", b"", own.mod_revision, *ends)
 
     def _serve(self, now_ms: int) -> None:
-        self._follow_store()
+        if isinstance(self._replica.machine, KV):  # otherwise `_take` only declines
+            self._follow_store()
+        if self._rights_digest != self._replica.rights_digest:
+            self._follow_rights()
         received, self.received = self.received, []
         for ticket in received:
             if ticket.index > self._replica.applied.index:
@@ -120,6 +124,14 @@ class Queues:
                     self._stale[queue] = None
                 elif folder.endswith(turns.BLOCKS):
                     queue.recent.append(key)
+
+    def _follow_rights(self) -> None:
+        """Dismiss the waiters that have lost a right, because a grant has the newest blocks."""
+        self._rights_digest = self._replica.rights_digest
+        for queue in self.by_prefix.values():
+            for take, ticket, *_ in [*queue.waiters.values()]:
+                if not self._may_serve(take, ticket.request.user):
+                    self._answer(queue.waiters.pop(take.id).ticket, _NEEDS_KEY)
 
     def _on_timer(self, now_ms: int) -> None:
         if now_ms >= self._renew_ms and self._raft.takes_proposals:
