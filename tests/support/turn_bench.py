@@ -32,7 +32,10 @@ class TurnBench(StoreBench):
         self.term += 1
         leadership = SimpleNamespace(started_ms=self.now_ms, noop_index=0)
         self.state = SimpleNamespace(
-            leadership=leadership, told_ms=self.now_ms, election_min_ms=150
+            leadership=leadership,
+            told_ms=self.now_ms,
+            campaign_started_ms=self.now_ms,
+            election_min_ms=150,
         )
         self._step()
 

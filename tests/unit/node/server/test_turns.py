@@ -207,16 +207,34 @@ def test_rule_4_the_grace_ends_with_another_key(bench, end):
     assert not bench.commit(first)
 
 
-def test_rule_4_the_grace_grows_with_the_round_trip(bench):
-    first, new = bench.hold(b"a"), bench.follower()
-    bench.server.transfer(new, now_ms=bench.now_ms)
-    while bench.servers[new].raft.state.leadership is None:
+def hand_over_slowly(bench, *, election_ms, first_entry_ms):
+    new = bench.servers[follower := bench.follower()]
+    bench.server.transfer(follower, now_ms=bench.now_ms)
+    while new.raft.state.attempt is None:
         bench.step()
-    bench.now_ms += 40
+    bench.now_ms += election_ms
+    while new.raft.state.leadership is None:
+        bench.step()
+    bench.now_ms += first_entry_ms
+
+
+def test_rule_4_the_grace_grows_with_the_round_trip(bench):
+    first = bench.hold(b"a")
+    hand_over_slowly(bench, election_ms=40, first_entry_ms=40)
     waiting = bench.take(b"b")
     bench.run_for(queues.GRACE_MS + 5 * 40)
     assert bench.grant(waiting) is None
     assert bench.commit(first)
+
+
+def test_rule_4_a_late_first_entry_delays_the_grace_but_does_not_prolong_it(bench):
+    bench.commit(bench.hold(b"a"))
+    hand_over_slowly(bench, election_ms=0, first_entry_ms=1000)
+    waiting = bench.take(b"b")
+    bench.run_for(queues.GRACE_MS - 1)
+    assert bench.grant(waiting) is None
+    bench.run_for(1)
+    assert bench.grant(waiting).key_revision
 
 
 def test_rule_4_without_a_waiter_the_last_holder_keeps_its_time(bench):

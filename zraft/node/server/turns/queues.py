@@ -29,7 +29,7 @@ from zraft.protocol.turns import LEADERS_LEASE, WRITERS, Ask, Grant, Leave, Take
 
 GRACE_MS = 200  # after a leader has died or handed over, which clients notice at once
 SILENT_GRACE_MS = 1500  # after one has fallen silent: clients wait a second for it
-GRACE_ROUND_TRIPS = 8  # more: a holder may have to connect, get a lease, and take the key over
+GRACE_ROUND_TRIPS = 7  # more: a holder may have to connect, get a lease, and take the key over
 LEASE_MS, RENEW_MS = 30_000, 10_000
 ENDED_IDS = 8192
 VALUE = b"the leader's queue"  # clients of 0.15.0 show it as the name of the holder
@@ -86,9 +86,11 @@ class Queues:
         self._revision = self._store.revision
         is_late = leadership.started_ms - st.told_ms >= st.election_min_ms
         was_silent = is_late and not 0 < st.told_ms <= self.peer_died_ms
-        round_trip_ms = now_ms - leadership.started_ms  # that of the term's first entry
+        # The election and the term's first entry each took one. A backlog can delay that entry.
+        election_ms = leadership.started_ms - st.campaign_started_ms
+        round_trip_ms = min(election_ms, now_ms - leadership.started_ms)
         grace_ms = (SILENT_GRACE_MS if was_silent else GRACE_MS) + GRACE_ROUND_TRIPS * round_trip_ms
-        ends = now_ms + TURN_MS, leadership.started_ms + min(grace_ms, round_trip_ms + TURN_MS)
+        ends = now_ms + TURN_MS, now_ms + min(grace_ms, TURN_MS)
         for key in self._store.keys_of(LEADERS_LEASE).range(b"", b""):
             prefix = key.rpartition(WRITERS)[0]
             if own := leaders_key(self._keys(prefix)):
