@@ -5,10 +5,11 @@ read all rows in `execute`, as psycopg's do. That leaves streams and the driver'
 connection with one of those serves no further request.
 """
 
+import os
 import sqlite3
 from collections.abc import Iterator
 from contextlib import suppress
-from itertools import batched
+from itertools import accumulate, batched, pairwise
 from tempfile import SpooledTemporaryFile
 
 import apsw
@@ -25,10 +26,14 @@ def spooled(rows: Iterator[Values]) -> Iterator[Values]:
     """Read all rows before yielding the first. A large result waits in a file without a name."""
     with SpooledTemporaryFile(SPOOL_MEMORY_BYTES) as file:
         batches = batched(rows, _ROWS_AT_ONCE, strict=False)
-        sizes = [file.write(msgpack.encode(batch)) for batch in batches]
+        offsets = [0, *accumulate(file.write(msgpack.encode(batch)) for batch in batches)]
         file.seek(0)
-        for size in sizes:
-            yield from map(tuple, msgpack.decode(file.read(size)))
+        for start, end in pairwise(offsets):
+            if offsets[-1] > SPOOL_MEMORY_BYTES:  # a fork shares the file's position, and moves it
+                data = os.pread(file.fileno(), end - start, start)
+            else:
+                data = file.read(end - start)
+            yield from map(tuple, msgpack.decode(data))
 
 
 def holds_snapshot(db: object) -> bool:

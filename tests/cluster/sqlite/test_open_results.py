@@ -1,6 +1,8 @@
 """Half-read results in SQLAlchemy. test_django.py has those of Django."""
 
 import gc
+import subprocess
+import sys
 import weakref
 
 import pytest
@@ -98,6 +100,27 @@ def test_a_stream_reads_only_what_is_asked_for_and_a_closed_one_frees_its_connec
 def test_spooled_rows_keep_their_values_and_types():
     rows = [(None, -(2**63), 2**63 - 1, 1.0, 0.1, float("inf"), "größe\0", b"\xff", "", b"")] * 250
     assert repr([*spooled(iter(rows))]) == repr(rows)
+
+
+FORK = """
+import os
+from zraft.sqlite import open_results
+
+open_results.SPOOL_MEMORY_BYTES = 1000
+rows = [(number, "x" * 50) for number in range(10_000)]
+result = open_results.spooled(iter(rows))
+first = next(result)
+if os.fork():
+    assert os.wait()[1] == 0
+    assert [first, *result] == rows
+else:
+    {}
+"""
+
+
+@pytest.mark.parametrize("child", ["result.close()", "assert [first, *result] == rows"])
+def test_a_fork_does_not_disturb_spooled_rows(child):
+    subprocess.run([sys.executable, "-c", FORK.format(child)], check=True, timeout=60)
 
 
 def test_a_database_in_memory_keeps_its_connection():
