@@ -67,7 +67,8 @@ def too_large(limit_bytes: int) -> apsw.Error:
     """Return the error for a transaction past the limit."""
     text = (
         f"a transaction can change at most {limit_bytes / 1e6:,.0f} MB of a database in the"
-        f" cluster; {NOT_COMMITTED}. Split it into several"
+        f" cluster; {NOT_COMMITTED}. Split it into several. Run a VACUUM or a migration of this"
+        " size on an exported file instead: see docs/build/sqlite.md#rewrite-a-large-database"
     )
     return _coded(apsw.FullError(text), apsw.SQLITE_FULL)
 

@@ -402,9 +402,9 @@ CODES = {
     # The state, and your code
     "database-large": _warning(
         "A second copy of the largest SQLite database would fill 80 % of the store's quota. A"
-        " VACUUM needs that room, and so does a migration that copies a table.",
-        "raise store.max_bytes, or delete rows and run VACUUM while it fits; for the sizes: "
-        + suggest("sqlite list"),
+        " VACUUM, an import that replaces it, and a migration that copies a table need that room.",
+        "raise store.max_bytes, or set PRAGMA secure_delete = ON and delete rows in batches, which"
+        " frees their room without a VACUUM; for the sizes: " + suggest("sqlite list"),
     ),
     "store-filling": _warning(
         "The store has used 80 % of its quota.",

@@ -26,8 +26,8 @@ def _data(facts: Facts) -> Iterator[Finding]:
         yield Finding("store-full" if store.full else "store-filling", [], text)
     elif with_copy_bytes > store.max_bytes * replicas.NEARLY_FULL:
         text = (
-            "a VACUUM or a migration that copies the largest SQLite database would need"
-            f" up to {100 * with_copy_bytes // store.max_bytes} % of the store's quota"
+            "with a second copy of the largest SQLite database, the store would be"
+            f" {100 * with_copy_bytes // store.max_bytes} % full"
         )
         yield Finding("database-large", [], text)
     ages_ms = [row.backup_age_ms for row in facts.rows.values() if row.backup_age_ms is not None]
