@@ -8,8 +8,12 @@ import pytest
 from tests.cluster.backups.following import Clock, client_of, driven, fetched
 from tests.cluster.cli.test_cli import InProcessShell
 from tests.cluster.harness import STEADY, live_cluster
+from tests.support.restores import RecordingReporter
+from zraft.cluster.backup import scrubbing
 from zraft.cluster.backup.backups import verify_backup
+from zraft.cluster.backup.continuous import assembly
 from zraft.cluster.backup.fold import store_reader
+from zraft.sqlite.admin.exporting import export_from_copy
 from zraft.sqlite.connecting import open_in
 from zraft.sqlite.store.cluster import SharedCluster
 from zraft.storage.backups import read_sections
@@ -50,6 +54,15 @@ def test_saved_followed_and_fetched_backups_lack_deleted_rows(tmp_path, monkeypa
             follower.round()
             assert follower.endings == []  # although the backup's blocks differ from the cluster's
         assert words_in(fetched(dest, tmp_path / "fetched").items) == {"kept", "late"}
+
+        # The export erases in its own file, so it need not scrub or load the whole backup first.
+        monkeypatch.delattr(scrubbing, "UnusedBytes")
+        monkeypatch.delattr(assembly, "verify_backup")
+        path, newest = tmp_path / "shop.db", {"before_us": None, "chain": None}
+        export_from_copy(
+            follower.destination, "shop", path, RecordingReporter(), may_replace=False, **newest
+        )
+        assert [word in path.read_bytes() for word in (b"late", b"gone")] == [True, False]
 
 
 def test_each_way_warns_of_a_database_that_it_cannot_scrub(tmp_path, monkeypatch):

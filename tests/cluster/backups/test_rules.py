@@ -883,7 +883,7 @@ def test_a_failed_fetch_keeps_what_it_has_got(live, kv, copy, dest, monkeypatch,
     get, readable = Folder.get, range(number)
     monkeypatch.setattr(Folder, "get", get_some)
     with pytest.raises(StorageError, match=f"no answer for {number}"):
-        fetch(dest, keeps_partial=True)
+        fetch(dest)
     (kept,) = dest.parent.glob("*.partial")
     verify_backup(kept)
 

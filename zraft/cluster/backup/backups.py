@@ -7,7 +7,7 @@
              with the one in the backup.
 
 `copy` and `save` leave out deleted values: the store's history, the sessions, and the remains in
-SQLite's pages (`fold`). `is_final` tells them that no records will follow, so they can erase more.
+SQLite's pages (`fold`). The `purpose` tells them how much of that they can erase.
 They `warn` of each database whose damage prevents that.
 
 The node writes its log while this module reads it; `storage.inspection` explains why that is safe.
@@ -32,6 +32,7 @@ from zraft.cluster.backup.migrations import (
 )
 from zraft.cluster.backup.reporter import Progress, counted_sections
 from zraft.cluster.backup.scratch import ScratchDirectories, copy_state
+from zraft.cluster.backup.scrubbing import Purpose
 from zraft.cluster.backup.snapshot_files import snapshot_paths
 from zraft.config import BUILT_IN_MACHINE, Machine
 from zraft.core.model import Command, Configuration, EntryType, SnapshotMeta
@@ -97,7 +98,7 @@ def copy_snapshot(
     origin: BackupOrigin,
     *,
     index: int,
-    is_final: bool = False,
+    purpose: Purpose = Purpose.CHAIN,
     progress: Progress = _silent,
     warn: Progress = _silent,
 ) -> Backup | None:
@@ -123,7 +124,7 @@ def copy_snapshot(
             with kept_whole(source):  # a stream may be slow, and cannot begin again
                 read = partial(_checked_chunks, source, meta, progress)
                 meta, sections = _without_deleted(
-                    source, meta, origin, sections, read, is_final=is_final, warn=warn
+                    source, meta, origin, sections, read, purpose=purpose, warn=warn
                 )
                 recorded = _for_level(origin, level)
                 return write_backup(path, member.cluster_id, meta, recorded, sections)
@@ -145,7 +146,7 @@ def save_backup(
     index: int,
     writing: bool,
     skip: Collection[int] = (),
-    is_final: bool = False,
+    purpose: Purpose = Purpose.CHAIN,
     progress: Progress = _silent,
     warn: Progress = _silent,
 ) -> Backup:
@@ -189,7 +190,7 @@ def save_backup(
             origin,
             counted_sections(replica.snapshot(), "written", progress),
             lambda: zip(repeat(MACHINE), replica.machine.snapshot()),
-            is_final=is_final,
+            purpose=purpose,
             warn=warn,
         )
         return write_backup(path, member.cluster_id, meta, origin, sections)
@@ -201,7 +202,7 @@ def rewrite_backup(
     changes: Changes | None = None,
     *,
     snapshot: tuple[SnapshotMeta, Iterator[Section]] | None = None,
-    is_final: bool = True,
+    purpose: Purpose = Purpose.FINAL,
     warn: Progress = _silent,
 ) -> Backup:
     """Write a backup again, with later changes and without deleted values.
@@ -220,7 +221,7 @@ def rewrite_backup(
         sections,
         read,
         changes=changes,
-        is_final=is_final,
+        purpose=purpose,
         warn=warn,
     )
     return write_backup(path, backup.cluster_id, meta, backup.origin, sections)
@@ -234,7 +235,7 @@ def _without_deleted(
     read_store: Callable[[], Iterable[Section]],
     *,
     changes: Changes | None = None,
-    is_final: bool,
+    purpose: Purpose,
     warn: Progress,
 ) -> tuple[SnapshotMeta, Iterator[Section]]:
     """Return a snapshot as a backup has it. Raises CorruptLogError if it is damaged."""
@@ -242,7 +243,7 @@ def _without_deleted(
     level, sections = level_in(head[1]), chain([head], sections)
     try:
         if _has_history(origin, level):
-            fold = Fold(meta, read_store, changes, is_final=is_final)
+            fold = Fold(meta, read_store, changes, purpose=purpose)
             for warning in fold.warnings:
                 warn(warning)
             meta, sections = fold.meta, fold.sections(sections)

@@ -14,7 +14,7 @@ from heapq import merge
 from itertools import chain, groupby, repeat
 from operator import itemgetter
 
-from zraft.cluster.backup.scrubbing import Scrubber
+from zraft.cluster.backup.scrubbing import Purpose, Scrubber
 from zraft.core.model import SnapshotMeta
 from zraft.errors import DecodeError
 from zraft.machine.hashing import MASK, MULTIPLIER
@@ -50,14 +50,11 @@ class Fold:
         read: Callable[[], Iterable[Section]],
         changes: Changes | None = None,
         *,
-        is_final: bool,
+        purpose: Purpose,
     ) -> None:
-        """Make two passes. Raises DecodeError if the store is not what the nodes computed.
-
-        `is_final` means that no records will be applied to the result.
-        """
+        """Make two passes. Raises DecodeError if the store is not what the nodes computed."""
         self._changes = changes
-        self._scrubber = Scrubber(lambda: self._new_rows(store_reader(read())), is_final=is_final)
+        self._scrubber = Scrubber(lambda: self._new_rows(store_reader(read())), purpose)
         self.warnings = self._scrubber.warnings
         self._log_time_ms = meta.log_time_ms
         self._store = store = StreamedStore()

@@ -10,6 +10,7 @@ from zraft.cluster.backup.backups import copy_snapshot, has_state_files, origin_
 from zraft.cluster.backup.last_backup import announce_backup
 from zraft.cluster.backup.reporter import Reporter
 from zraft.cluster.backup.results import SaveResult, backup_fields
+from zraft.cluster.backup.scrubbing import Purpose
 from zraft.cluster.backup.snapshots import TAKE_TIMEOUT_MS, take_snapshots
 from zraft.cluster.connect.disks import disk_of
 from zraft.cluster.connect.host_settings import with_host_settings
@@ -39,7 +40,7 @@ class SaveSpec:
     node: str
     index: int  # an entry that the node has applied, and that the backup must contain
     begun_ms: int  # by `clock.now_ms`, before that entry; the backup's age counts from then
-    is_final: bool = False  # no records will follow; `save_cluster` sets it
+    purpose: Purpose = Purpose.FINAL
 
 
 def commit_barrier(client: Client, timeout_ms: int) -> Answer:
@@ -56,7 +57,7 @@ def commit_barrier(client: Client, timeout_ms: int) -> Answer:
 def save_cluster(view: ClusterView, spec: SaveSpec, report: Reporter) -> SaveResult:
     """Write a backup to a new file or a stream, and tell all hosts about it."""
     with report.working("saving"):
-        backup, node = write_cluster_backup(view, replace(spec, is_final=True), report)
+        backup, node = write_cluster_backup(view, spec, report)
         finished = RecordBackup(index=backup.meta.index, age_ms=clock.now_ms() - spec.begun_ms)
         missed = announce_backup(view.directory, view.file, finished)
     took_ms = clock.now_ms() - spec.begun_ms
@@ -118,7 +119,7 @@ def _write(view: ClusterView, spec: SaveSpec, report: Reporter) -> Backup:
             path,
             origin,
             index=index,
-            is_final=spec.is_final,
+            purpose=spec.purpose,
             progress=progress,
             warn=report.warning,
         ):
@@ -140,7 +141,7 @@ def _write(view: ClusterView, spec: SaveSpec, report: Reporter) -> Backup:
             origin,
             index=index,
             writing=True,
-            is_final=spec.is_final,
+            purpose=spec.purpose,
             progress=progress,
             warn=report.warning,
         )

@@ -6,7 +6,7 @@ reads them itself, because a backup must not need the extra `sqlite`.
 
 Records may follow a backup, and then lay the cluster's blocks over the scrubbed ones. That is sound
 because a commit puts each block that SQLite has written, also if its bytes are the same. The two
-exceptions are the reasons for `is_final`:
+exceptions are the reasons for `Purpose.CHAIN`:
 
 - A large commit may be under way. It then uses blocks that it has put before the backup.
 - A commit leaves out an unchanged block 0, which can hold several pages.
@@ -16,6 +16,7 @@ import re
 import struct
 import zlib
 from collections.abc import Callable, Iterable, Iterator
+from enum import Enum, auto
 from heapq import merge
 from itertools import dropwhile, groupby, takewhile
 from operator import itemgetter
@@ -28,23 +29,37 @@ _KEY = re.compile(rb"(sqlite/[^/]+/)(?:(b|bn)/([0-9a-f]{8})|(h|t))")
 _HEAD = struct.Struct(">BB24xQ")  # format, state, size
 _FORMAT, _STAGING, _OVERLAY = 1, 1, 2
 _BLOCK_BYTES = 4096
+_WINDOW_BITS = 12  # enough for a block, and quicker to set up than zlib's default
 _ZEROS = zlib.compress(bytes(_BLOCK_BYTES))
 
 type _Item = tuple[bytes, bytes, int, Row]
 """A database's prefix, the kind of a key, the number of its block, and the row."""
 
 
+class Purpose(Enum):
+    """What becomes of a backup. That decides how much is erased."""
+
+    FINAL = auto()
+    """It is kept as it is: everything."""
+    CHAIN = auto()
+    """Records may follow it: everything that they cannot need."""
+    TEMPORARY = auto()
+    """The command that writes it deletes it again: nothing."""
+
+
 class Scrubber:
     """What to erase in one state of a store."""
 
-    def __init__(self, rows: Callable[[], Iterable[Row]], *, is_final: bool) -> None:
-        """Read the rows, which are in order. `is_final` means that no records follow."""
+    def __init__(self, rows: Callable[[], Iterable[Row]], purpose: Purpose) -> None:
+        """Read the rows, which are in order."""
         self._databases: dict[bytes, _Database] = {}
         self.warnings: list[str] = []
         """One for each database that stays as it is."""
+        if purpose is Purpose.TEMPORARY:
+            return
         for prefix, items in groupby(_items(rows()), itemgetter(0)):
             try:
-                self._databases[prefix] = _Database(prefix, items, rows, is_final)
+                self._databases[prefix] = _Database(prefix, items, rows, purpose is Purpose.FINAL)
             except Damaged as error:
                 name = prefix[len(_ROOT) : -1].decode(errors="replace")
                 self.warnings.append(
@@ -114,7 +129,7 @@ class _Database:
         if spans == [(0, _BLOCK_BYTES)]:
             return _ZEROS
         if spans and (new := zeroed(old := zlib.decompress(row[1]), spans)) != old:
-            return zlib.compress(new, 1)
+            return zlib.compress(new, 1, _WINDOW_BITS)
         return row[1]
 
 

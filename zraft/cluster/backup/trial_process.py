@@ -6,6 +6,7 @@ from pathlib import Path
 
 from zraft import clock
 from zraft.cluster.backup.backups import COPY_ATTEMPTS, copy_snapshot, origin_of
+from zraft.cluster.backup.scrubbing import Purpose
 from zraft.cluster.backup.snapshots import TAKE_TIMEOUT_MS, take_snapshots
 from zraft.cluster.code.child import serve
 from zraft.cluster.code.trial import TrialJob
@@ -44,7 +45,9 @@ def _save(view: ClusterView, job: TrialJob, path: Path) -> Backup:
     for _ in range(COPY_ATTEMPTS):
         take_snapshots(view, [job.node], Deadline(TAKE_TIMEOUT_MS), lambda _text: None)
         with disk_of(view, job.node, "snapshots") as directory:
-            if backup := copy_snapshot(directory, path, origin, index=job.index):
+            if backup := copy_snapshot(
+                directory, path, origin, index=job.index, purpose=Purpose.TEMPORARY
+            ):
                 return backup
     raise Unavailable(
         f"checkpoints have replaced each snapshot of {job.node} before it was copied",

@@ -84,7 +84,11 @@ def export_from_copy(
     """Do the same with a continuous copy. Raises as `fetch` does."""
     with Scratch.within(path.absolute().parent) as scratch:  # $TMPDIR is often in memory
         spec = FetchSpec(
-            destination=destination, path=scratch / "copy.zbak", before_us=before_us, chain=chain
+            destination=destination,
+            path=scratch / "copy.zbak",
+            before_us=before_us,
+            chain=chain,
+            is_temporary=True,
         )
         fetched = fetch(spec, report)
         return export_from_backup(spec.path, name, path, report, may_replace=may_replace), fetched

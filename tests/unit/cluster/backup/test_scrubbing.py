@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.sqlite_bench import KEYS, Site, site
 from zraft.cluster.backup.fold import Changes, Fold, store_reader
-from zraft.cluster.backup.scrubbing import Scrubber
+from zraft.cluster.backup.scrubbing import Purpose, Scrubber
 from zraft.core.model import SnapshotMeta
 from zraft.machine.sections import MACHINE
 from zraft.sqlite.store import writer
@@ -38,7 +38,8 @@ def rows_in(sections):
 
 
 def folded(sections, changes=None, *, is_final):
-    fold = Fold(META, lambda: sections, changes, is_final=is_final)
+    purpose = Purpose.FINAL if is_final else Purpose.CHAIN
+    fold = Fold(META, lambda: sections, changes, purpose=purpose)
     assert fold.warnings == []
     return [*fold.sections(sections)]
 
@@ -231,7 +232,7 @@ def test_a_damaged_database_stays_as_it_is_and_others_are_scrubbed(site, damage)
         """)
     by_key = rows_in(sections_of(site.bench.store))
     rows = sorted(filter(None, (by_key | DAMAGE[damage](by_key)).values()))
-    scrubber = Scrubber(lambda: rows, is_final=True)
+    scrubber = Scrubber(lambda: rows, Purpose.FINAL)
     assert {row[0].split(b"/")[1] for row in rows if scrubber.scrubbed(row) != row} == {b"other"}
     assert [warning.split(",")[0] for warning in scrubber.warnings] == [
         'the database "db" is damaged'

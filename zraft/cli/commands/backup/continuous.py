@@ -130,7 +130,6 @@ def fetch(
         path=Path(path).absolute(),
         before_us=None if before is None else parse_time("--before", before),
         chain=chain,
-        keeps_partial=True,
         destination=open_destination(
             dest,
             timeout_ms=run.timeout_ms(FETCH_TIMEOUT_MS),

@@ -20,6 +20,7 @@ from zraft.cluster.backup.continuous.rights import with_rights
 from zraft.cluster.backup.fold import Changes, store_reader
 from zraft.cluster.backup.reporter import Reporter, counted
 from zraft.cluster.backup.revisions import saved_store
+from zraft.cluster.backup.scrubbing import Purpose
 from zraft.errors import CorruptLogError, DecodeError, ForeignDataError, StorageError, VersionError
 from zraft.storage.backups import Backup, open_backup, read_sections
 from zraft.storage.files import DiskStep
@@ -56,7 +57,7 @@ class Assembly:
         self._saved: set[bytes] = set()  # the keys of the backup
 
     def run(self) -> tuple[Backup, ChainFile]:
-        """Return a verified backup, and the file whose state it is."""
+        """Return the backup, and the file whose state it is."""
         full, first = self._scratch / "full.zbak", self._files[0]
         if self._base is None:
             with DiskStep("write", full):
@@ -71,7 +72,9 @@ class Assembly:
             result = self._add_records(backup)
             full.unlink(missing_ok=True)
             self._changes, self._saved = Changes(0), set()  # the check needs their memory
-            return verify_backup(result, self._report.progress), self._last
+            if not self._spec.is_temporary:
+                verify_backup(result.path, self._report.progress)
+            return result, self._last
         except (CorruptLogError, DecodeError) as error:
             if self._base is not None:  # the destination's files may be sound
                 raise ForeignDataError(
@@ -79,7 +82,7 @@ class Assembly:
                 ) from error
             raise Unusable(0, "damaged", error.why) from error
 
-    def _add_records(self, backup: Backup) -> Path:
+    def _add_records(self, backup: Backup) -> Backup:
         if len(self._files) > 1:
             items = store_reader(read_sections(backup)).items()
             self._saved = {row[0] for rows in items for row in rows}
@@ -94,10 +97,10 @@ class Assembly:
             except VersionError as error:
                 raise Unusable(file.number, "from a newer zraft", error.what) from error
             except StorageError:
-                if self._spec.keeps_partial:
+                if not self._spec.is_temporary:
                     self._keep(backup)
                 raise
-        return self._fold(backup, is_final=True)
+        return self._fold(backup, Purpose.TEMPORARY if self._spec.is_temporary else Purpose.FINAL)
 
     def _add(self, file: ChainFile, head: Head, parts: Iterator[Part]) -> bool:
         """Add a record, unless it is too late."""
@@ -124,7 +127,7 @@ class Assembly:
             else:  # a queue makes millions of such keys in a day
                 self._changes.rows.pop(key, None)
 
-    def _fold(self, backup: Backup, *, is_final: bool) -> Path:
+    def _fold(self, backup: Backup, purpose: Purpose) -> Backup:
         """Return a new file with the sum so far."""
         self._report.progress("applying the records")
         return rewrite_backup(
@@ -132,14 +135,14 @@ class Assembly:
             self._scratch / "fetched.zbak",
             None if self._last == self._files[0] else self._changes,
             snapshot=None if self._rights is None else with_rights(backup, self._rights),
-            is_final=is_final,
+            purpose=purpose,
             warn=self._report.warning,
-        ).path
+        )
 
     def _keep(self, backup: Backup) -> None:
         path = _partial_path(self._spec.path, self._last)
         with suppress(StorageError, OSError):  # the destination's error says more
-            self._fold(backup, is_final=False).rename(path)
+            self._fold(backup, Purpose.CHAIN).path.rename(path)
             remove_partial(self._spec.path, but=path)
             self._report.warning(
                 f"{path} is a backup as of {self._last.as_of}; the same command goes on from it"

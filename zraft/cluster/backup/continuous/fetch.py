@@ -31,11 +31,12 @@ class FetchSpec:
     path: Path
     before_us: int | None = None
     chain: str | None = None
-    keeps_partial: bool = False  # if the destination fails, beside `path`, for the next fetch
+    is_temporary: bool = False
+    """The caller checks what it reads, and deletes the file. So nothing is erased or verified."""
 
 
 class FetchResult(Result, tag="zraft.backup.fetch/1", kw_only=True):
-    """A verified backup."""
+    """A backup, which is verified unless it is temporary."""
 
     path: str
     cluster: str

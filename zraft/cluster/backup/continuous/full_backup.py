@@ -14,6 +14,7 @@ from zraft.cluster.backup.continuous.writer import ChainWriter, pieces_of
 from zraft.cluster.backup.reporter import counted
 from zraft.cluster.backup.revisions import saved_store
 from zraft.cluster.backup.save import SaveSpec, commit_barrier, on_follower, write_cluster_backup
+from zraft.cluster.backup.scrubbing import Purpose
 from zraft.errors import Unavailable, ZraftError
 from zraft.inputs.units import rounded_size
 from zraft.storage.files import DiskStep
@@ -99,7 +100,13 @@ class FullBackup:
         self.has_cost = True
         with Scratch.within() as scratch:
             path = scratch / "full.zbak"
-            save = SaveSpec(path=path, node=where.node, index=where.index, begun_ms=begun_ms)
+            save = SaveSpec(
+                path=path,
+                node=where.node,
+                index=where.index,
+                begun_ms=begun_ms,
+                purpose=Purpose.CHAIN,
+            )
             backup, _ = write_cluster_backup(reader.view, on_follower(reader.view, save), self)
             store, self.size_bytes = saved_store(backup), backup.meta.size_bytes
             file = first_file(backup.cluster_id, as_of_ms, 0 if store is None else store.revision)

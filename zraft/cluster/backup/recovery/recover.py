@@ -12,6 +12,7 @@ from zraft.cluster.backup.recovery.plan import RecoveryPlan
 from zraft.cluster.backup.reporter import Reporter
 from zraft.cluster.backup.restore import RestoreSpec, plan_restore, restore
 from zraft.cluster.backup.results import RestoreResult
+from zraft.cluster.backup.scrubbing import Purpose
 from zraft.cluster.backup.sources import Source
 from zraft.cluster.connect.supervisors.record import recorded_config
 from zraft.cluster.lifecycle.up import UpEvent, UpSpec
@@ -37,7 +38,7 @@ def recover(
             index=plan.survivor.last_id.index,
             writing=False,
             skip=plan.spec.skip,
-            is_final=True,
+            purpose=Purpose.FINAL,
             progress=report.progress,
             warn=report.warning,
         )
