@@ -16,6 +16,7 @@ from zraft.cluster.backup.fold import store_reader
 from zraft.sqlite.admin.exporting import export_from_copy
 from zraft.sqlite.connecting import open_in
 from zraft.sqlite.store.cluster import SharedCluster
+from zraft.sqlite.store.writer import Writer
 from zraft.storage.backups import read_sections
 
 pytestmark = [pytest.mark.cluster, pytest.mark.local_paths, pytest.mark.thorough]
@@ -63,6 +64,25 @@ def test_saved_followed_and_fetched_backups_lack_deleted_rows(tmp_path, monkeypa
             follower.destination, "shop", path, RecordingReporter(), may_replace=False, **newest
         )
         assert [word in path.read_bytes() for word in (b"late", b"gone")] == [True, False]
+
+
+def test_a_full_backup_without_records_lacks_the_rows_of_a_commit_under_way(tmp_path, monkeypatch):
+    def back_up_and_decide(*arguments):
+        assert words_in(client.kv.scan()) == {"kept", "late"}
+        with driven(live, dest, Clock(monkeypatch), full_only=True):
+            decide(*arguments)
+
+    (dest := tmp_path / "copy").mkdir()
+    with (
+        live_cluster(1, settings=STEADY) as live,
+        client_of(live) as client,
+        closing(open_in(SharedCluster(client), "shop", isolation_level=None)) as db,
+    ):
+        db.execute("CREATE TABLE t AS SELECT 'kept'")
+        decide = Writer._decide
+        monkeypatch.setattr(Writer, "_decide", back_up_and_decide)
+        db.execute("INSERT INTO t VALUES (printf('%.*c', 600000, '.') || 'late' || zeroblob(9000))")
+    assert words_in(items_of(next(dest.glob("*/*.zbak")))) == {"kept"}
 
 
 def test_each_way_warns_of_a_database_that_it_cannot_scrub(tmp_path, monkeypatch):

@@ -100,12 +100,9 @@ class FullBackup:
         self.has_cost = True
         with Scratch.within() as scratch:
             path = scratch / "full.zbak"
+            purpose = Purpose.FINAL if self._full_only else Purpose.CHAIN
             save = SaveSpec(
-                path=path,
-                node=where.node,
-                index=where.index,
-                begun_ms=begun_ms,
-                purpose=Purpose.CHAIN,
+                path=path, node=where.node, index=where.index, begun_ms=begun_ms, purpose=purpose
             )
             backup, _ = write_cluster_backup(reader.view, on_follower(reader.view, save), self)
             store, self.size_bytes = saved_store(backup), backup.meta.size_bytes
