@@ -109,6 +109,7 @@ def test_a_rolling_upgrade_with_a_class_and_a_database_raises_no_alarm(tmp_path)
             writer.end()
 
         assert "warning" not in printed
+        assert "cluster restart --rolling" in printed.rpartition("Next")[2]
         status = project.json("cluster status")
         codes = {one["code"] for one in status["problems"]}
         assert codes.isdisjoint({"voter-awaited", "results-differ", "results-unchecked"})

@@ -161,6 +161,10 @@ def _print_next(run: CommandContext, result: UpResult, file: ClusterFile) -> Non
     out.paragraph(
         f"Data   {home_short(result.directory)}      Logs   " + suggest("logs tail -f"), indent=7
     )
+    if result.upgraded_from and result.already_running:
+        restart = suggest("cluster restart --rolling")
+        out.paragraph(f"Next   once every host has {__version__}: " + restart, indent=7)
+        return
     machine = file.settings.get("machine", {})
     has_store = machine.get("name", BUILT_IN_MACHINE) == BUILT_IN_MACHINE
     first = suggest("kv put hello world") + "   ·   " if has_store else ""
