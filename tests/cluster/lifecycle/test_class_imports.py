@@ -12,11 +12,12 @@ import psutil
 import pytest
 
 from tests.cluster.harness import wait_until
-from tests.cluster.supervised import home
+from tests.cluster.supervised import NAME, home
 from tests.support.accounts import make_environment
 from tests.support.processes import with_variable
 from tests.support.shops import WORKER, ShopProject, source
 from zraft.cluster.connect.supervisors.launch import wait_for_end
+from zraft.topology.paths import read_cluster_file
 
 pytestmark = [pytest.mark.cluster, pytest.mark.thorough]
 
@@ -99,6 +100,19 @@ def test_a_relative_file_is_refused_in_new_code_but_an_existing_cluster_starts(p
         old.execute("CREATE TABLE sales (fee INT)")
     assert missed in project.run("backup restore old.sqlite --object shop:Shop --yes", exits=78)
     assert missed in project.run("backup restore saved.zbak -n 1 --yes")
+
+
+def test_a_directory_that_this_user_has_never_started_keeps_its_classes_and_settings(project):
+    data = project.directory / "data"
+    project.write("shop.py", source(LOAD_DOTENV.format(path='Path(".env")'), FEE))
+    project.run(f"{UP} --dir {data} --no-faults")
+    project.run("cluster down")
+    (project.place.state / NAME).unlink()
+    project.write(".env", "SHOP_FEE=7")
+    printed = project.run(f"{UP} --dir {data}", ZRAFT_STORE_MAX_TXN_OPERATIONS="256")
+    assert "they do not read" in printed
+    assert "store.max_txn_operations" in printed
+    assert read_cluster_file(data).settings["testing"]["faults"] == "refused"
 
 
 def test_a_program_cannot_start_a_class_without_its_settings_file(project):

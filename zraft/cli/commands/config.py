@@ -78,11 +78,13 @@ def cluster_settings(
     objects: Sequence[str] = (),
     like: Config | None = None,
     *,
+    data: str | None = None,
     is_new_code: bool = False,
 ) -> Settings | None:
     """Return all settings for `cluster up`; None if none are given, to keep the recorded ones.
 
-    `faults`, `machine` and `objects` are the values of flags. `resolve_settings` has the rules.
+    `faults`, `machine`, `objects` and `data` (`--dir`) are the values of flags. `resolve_settings`
+    has the rules.
 
     Raises:
         ConfigError: impossible settings, or a state machine that cannot be loaded.
@@ -92,15 +94,16 @@ def cluster_settings(
     if faults is not None:
         flags["testing.faults"] = "allowed" if faults else "refused"
     given = Given(file, run.environ, flags, objects=objects)
+    recorded = _recorded(run, data)
     try:
-        resolved = resolve_settings(given, _recorded(run), like=like)
+        resolved = resolve_settings(given, recorded, like=like)
     except OtherMachine as error:
         raise _other_machine(run, error) from None
     _warn(run, resolved)
     if not (file or objects or given_keys(resolved.origins)):
         return None
     if is_new_code:  # and not that of a backup; a file or a variable may name classes too
-        check_new_code(resolved.config.machine, _recorded(run))
+        check_new_code(resolved.config.machine, recorded)
     return resolved.settings
 
 
@@ -129,9 +132,9 @@ def temporary_settings(
     return resolved.settings
 
 
-def _recorded(run: CommandContext) -> Config | None:
+def _recorded(run: CommandContext, data: str | None = None) -> Config | None:
     """Return the settings of the cluster; None if there is no such cluster yet."""
-    cluster = find_cluster(run.directory)
+    cluster = find_cluster(Path(data or run.directory))  # a moved disk has no link to it yet
     return None if cluster is None else recorded_config(cluster)
 
 

@@ -31,7 +31,7 @@ from zraft.cluster.connect.supervisors.launch import (
     reap,
     wait_for_end,
 )
-from zraft.cluster.connect.supervisors.record import supervisor_version
+from zraft.cluster.connect.supervisors.record import find_cluster, supervisor_version
 from zraft.cluster.connect.supervisors.remote import (
     SILENT,
     Host,
@@ -271,6 +271,7 @@ class UpOperation:
             check_same(self._up, cluster)
             self._existing = cluster
             self._others = cluster if cluster.elsewhere else None
+        self._before = find_cluster(self._data or self._link)  # a moved disk has no link to it yet
 
     def run(self) -> UpResult:
         """Start the cluster and wait for a leader; see `Cluster.up`."""
@@ -318,7 +319,7 @@ class UpOperation:
         warnings = []
         if settings is not None:
             machine = settings.get("machine", {})
-            known = _classes_in(existing.settings.get("machine", {})) if existing else set()
+            known = _classes_in(self._before.settings.get("machine", {})) if self._before else set()
             is_new = not self._spec.restore and bool(_classes_in(machine) - known)
             if is_new or not self._spec.owned:  # a test's cluster shows no warnings
                 with self._deadline.paused():
@@ -559,7 +560,7 @@ class UpOperation:
             http=cluster.http_address or None,
             etcd_urls=cluster.etcd_urls,
             etcd_insecure=bool(cluster.etcd_listen and cluster.settings["etcd"].get("insecure")),
-            changes=recorded_changes(self._existing, cluster),
+            changes=recorded_changes(self._before, cluster),
             silent=self._silent,
         )
 

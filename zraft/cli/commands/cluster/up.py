@@ -139,7 +139,7 @@ def up(
     A cluster that is already running stays as it is. For a stopped one, flags and variables change
     only their settings, and a file replaces all. Each change is printed.
     """
-    before = find_cluster(run.directory)
+    before = find_cluster(Path(directory or run.directory))
     previous_host = "" if before is None else before.host
     kind = _parse_transport(transport, host)
     address, port, bound = parse_host_flags(host, listen)
@@ -148,7 +148,9 @@ def up(
     path = hosts_path(run, hosts)
     check_absent(absent, path)
     hosts_file = None if path is None else read_hosts_file(path)
-    settings = cluster_settings(run, file, faults, machine, objects or (), is_new_code=True)
+    settings = cluster_settings(
+        run, file, faults, machine, objects or (), data=directory, is_new_code=True
+    )
     http = parse_http(http)
     if dashboard:
         http = dashboard_address(run, http)
