@@ -4,7 +4,8 @@ SQLite rolls back after an I/O error. But Ctrl-C, or a task's time limit, is no 
 leave half a statement in its memory, which the next commit would store.
 
 A signal's exception can strike before the first line of a function, where no `try` helps. So C code
-counts the calls that begin, and Python counts those that end well.
+counts the calls that begin, and Python counts those that end well. That must be the last step of
+the outermost function: with a hook for frames, as of `-X perf`, a signal can strike after any call.
 """
 
 import operator
@@ -37,7 +38,7 @@ class Calls:
         return partial(self._begin, self.run, function)
 
     def begun(self, function: Callable[..., Any]) -> Callable[..., Any]:
-        """Do the same for a function that ends its call itself, by `run` or by raising `ended`."""
+        """Do the same for a function that ends its call itself, by adding 1 to `ended`."""
         return partial(self._begin, function)
 
     @property
@@ -46,8 +47,10 @@ class Calls:
         begun: int = self._begin.cache_info()
         return begun - 1 - self.ended
 
-    def run[Result](self, function: Callable[..., Result], *arguments: Any) -> Result:
-        """Do the work of a call that has begun, and end it."""
+    def run[Result](
+        self, function: Callable[..., Result], *arguments: Any, ends: bool = True
+    ) -> Result:
+        """Do the work of a call that has begun. Without `ends`, the caller counts a success."""
         try:
             result = function(*arguments)
         except _REFUSALS:
@@ -55,5 +58,6 @@ class Calls:
             raise
         except ZraftError as error:
             raise self._explain(error) from error
-        self.ended += 1
+        if ends:
+            self.ended += 1
         return result

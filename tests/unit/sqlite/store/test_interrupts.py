@@ -177,6 +177,27 @@ def test_rule_6_an_interrupted_statement_cannot_be_committed(site, name):
     assert (one(db), site.rows()) == (0, [(0,)])
 
 
+@pytest.mark.usefixtures("wide")
+def test_rule_6_an_interrupt_after_the_work_of_a_read_counts_too(site):
+    """With a hook for frames, as of `-X perf`, a signal also strikes after a call of Python."""
+    db, reads = site.connect(), count()
+    db.executescript("PRAGMA cache_size = 5; BEGIN IMMEDIATE")
+
+    def profile(frame, event, _argument):
+        if event == "return" and frame.f_back.f_code is File.read.__code__ and next(reads) == 4:
+            raise TimeLimit
+
+    sys.setprofile(profile)
+    try:
+        with pytest.raises(TimeLimit):
+            db.execute("UPDATE wide SET v = 1")
+    finally:
+        sys.setprofile(None)
+    with suppress(sqlite3.OperationalError):
+        db.commit()
+    assert site.rows(STATE) == [(24, 0, 1)]
+
+
 @pytest.mark.parametrize("name", ["_delete", "control"])
 @pytest.mark.usefixtures("wide")
 def test_rule_6_an_interrupted_commit_does_not_show_beside_an_open_cursor(site, name):
