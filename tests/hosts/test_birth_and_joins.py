@@ -41,6 +41,7 @@ def test_three_commands_make_a_cluster_of_three_hosts() -> None:
         cluster.whole()
         made[2].zraft("kv put hello world")
         assert made[0].zraft("kv get hello").strip() == "world"
+        assert made[0].zraft("cluster up").endswith("Next   zraft cluster status\n")
 
 
 def test_a_join_that_is_killed_goes_on_when_it_is_repeated() -> None:

@@ -163,7 +163,8 @@ def _print_next(run: CommandContext, result: UpResult, file: ClusterFile) -> Non
     )
     if result.upgraded_from and result.already_running:
         restart = suggest("cluster restart --rolling")
-        out.paragraph(f"Next   once every host has {__version__}: " + restart, indent=7)
+        when = f"once every host, and any backup follow, has {__version__}: "
+        out.paragraph("Next   " + when + restart, indent=7)
         return
     machine = file.settings.get("machine", {})
     has_store = machine.get("name", BUILT_IN_MACHINE) == BUILT_IN_MACHINE
@@ -172,8 +173,9 @@ def _print_next(run: CommandContext, result: UpResult, file: ClusterFile) -> Non
         deploy = suggest("cluster deploy")
         out.line(f"Class  {', '.join(classes)}      After an edit   " + deploy)
         first = suggest("call", classes[0]) + "   ·   "
-    kill = suggest("node kill leader --wait")
-    out.paragraph("Next   " + first + kill + "   ·   " + suggest("cluster status"), indent=7)
+    # A cluster on several hosts is probably in use, and no place for experiments.
+    tries = "" if file.elsewhere else first + suggest("node kill leader --wait") + "   ·   "
+    out.paragraph("Next   " + tries + suggest("cluster status"), indent=7)
 
 
 def home_short(path: str) -> str:
