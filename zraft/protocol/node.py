@@ -669,6 +669,7 @@ class NodeStatus(msgspec.Struct, tag="status-reply", frozen=True):
     build_tag: str = ""  # the ZRAFT_BUILD_TAG in its build, in quotes
     dispute: str = ""  # why it cannot settle a result; to follow its name
     odd_result: str = ""  # the last one that has differed in this process; to follow its name
+    loading_ms: int = 0  # for which it read its directory, before `uptime_ms` began
 
     @property
     def all_faults(self) -> list[FaultStatus]:

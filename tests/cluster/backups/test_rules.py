@@ -316,13 +316,14 @@ def test_rule_2_restarts_do_not_end_a_chain(dest, time):
 
 
 def test_rule_2_waits_for_a_restarting_node_that_may_be_a_witness():
-    def status(name, uptime_ms, restored_index):
+    def status(name, uptime_ms, restored_index, loading_ms=0):
         return SimpleNamespace(**locals(), voters=["n1", "n2", "n3"], config_index=0)
 
     check, steady = changes.Check(clock.now_ms() - 600_000), status("n3", DAY_MS, 0)
     with pytest.raises(Unavailable):
         check.has_witnesses([status("n1", 1_000, 6), None, steady], 7)
     assert check.has_witnesses([status("n1", 1_000, 6), status("n2", 1, 7), steady], 7)
+    assert check.has_witnesses([status("n1", 1_000, 6, loading_ms=DAY_MS), None, steady], 7)
     assert not check.has_witnesses([status("n1", 1_000, 6), status("n2", 1, 6), steady], 7)
     assert not check.has_witnesses([status("n1", 300_000, 6), None, steady], 7)
 

@@ -63,6 +63,8 @@ def test_up_outlasts_every_timeout_while_the_node_advances(place, how):
         Cluster.up(UpSpec(name=cluster.name, timeout_ms=SHORT), cluster.environ, events.append)
         status = cluster.up().statuses()["n1"]
         assert status.applied >= status.restored_index
+        if how == "reads slowly":
+            assert status.loading_ms > 1000 * START_TIMEOUT_S
         assert cluster.up().table()["n1"].restarts == 0
         assert cluster.up().table()["n1"].progress == ""
         assert any(event.kind == "recovering" for event in events)

@@ -94,7 +94,8 @@ class StatusSources(NamedTuple):
     dropped_lines: Callable[[], int]
     name_of: Callable[[MemberId], str]
     host_ms: Callable[[int], int]  # converts a time of the loop's clock, which faults may change
-    started_ms: int  # on the host's clock
+    locked_ms: int  # when it locked its directory, on the host's clock
+    started_ms: int  # when it had read that, on the same clock
     settings: dict[str, dict[str, int | bool | str]]  # those that hosts should have in common
     restored_index: int  # the last one that was read from disk
 
@@ -145,6 +146,7 @@ def node_status(sources: StatusSources, now_ms: int) -> NodeStatus:
         timer_ms=timer_ms(raft, now_ms),
         last_contact_ms=_last_contact_ms(raft, now_ms),
         uptime_ms=host_now_ms - sources.started_ms,
+        loading_ms=sources.started_ms - sources.locked_ms,
         restored_index=sources.restored_index,
         state_hash=None if server.replica.is_mid_call else f"{server.replica.digest():016x}",
         revision=0 if store is None else store.revision,

@@ -43,7 +43,9 @@ class Check(NamedTuple):
         doubtful = [
             one
             for one in told
-            if one.uptime_ms <= since_ms and (index is None or (one.restored_index or 0) < index)
+            # With its loading, or a rolling restart of large nodes would stop the records.
+            if one.loading_ms + one.uptime_ms <= since_ms
+            and (index is None or (one.restored_index or 0) < index)
         ]
         if 2 * (len(told) - len(doubtful)) > len(voters):
             return True
