@@ -63,6 +63,7 @@ class App:
             self.undo()
         assert (self.site.head(), self.site.turns()) == (head, [])
         assert f"export db good.db --before {format_time(self.time_us)}" in caught.value.try_[0]
+        assert f"--from DEST --before {format_time(self.time_us)}" in caught.value.try_[-1]
         return caught.value.why
 
     def check(self, *queries):

@@ -4,6 +4,7 @@ from contextlib import closing
 from typing import Any
 
 from zraft.advice import suggest
+from zraft.cli.commands.backup.continuous import TransferReporter
 from zraft.cli.commands.sqlite.verbs import (
     Name,
     app,
@@ -97,10 +98,11 @@ def _list(run: CommandContext, name: str, limit: int) -> None:
 
 
 def _reverse(run: CommandContext, name: str, time_us: int, keys: list[str], *, yes: bool) -> None:
+    report = TransferReporter(run.out)
     with (
         opened(run, name) as database,
         exit_on_signals(),
-        closing(Reversal(database, time_us, run.out, turn_timeout_s(run), keys)) as reversal,
+        closing(Reversal(database, time_us, report, turn_timeout_s(run), keys)) as reversal,
     ):
         tables = _tables(reversal)
         lines = [f"commit: {commit_text(reversal.commit)}", *map(_line, tables)]

@@ -15,7 +15,7 @@ from zraft.inputs.units import rounded_size
 from zraft.sqlite.admin.catalog import exists
 from zraft.sqlite.admin.failures import explained
 from zraft.sqlite.admin.local_files import heed_signals
-from zraft.sqlite.admin.past import find_period
+from zraft.sqlite.admin.past import find_period, from_a_backup
 from zraft.sqlite.admin.pinned import blocks_of, pinned_at
 from zraft.sqlite.admin.undo.foreign_keys import check_foreign_keys, foreign_keys
 from zraft.sqlite.admin.undo.reused_ids import ReusedIds, find_natural_keys
@@ -86,14 +86,17 @@ class Reversal:
             with self._report.working(text), explained(name, NOTHING):
                 yield
         except Obstacle as obstacle:
+            time = format_time(self._exact_us)
             raise Conflict(
                 f"that commit cannot be reversed; {NOTHING}",
                 why=str(obstacle),
                 try_=(
-                    suggest("sqlite export", name, "good.db", before=format_time(self._exact_us)),
+                    suggest("sqlite export", name, "good.db", before=time),
                     "do that at once; then import good.db, or put a part of it back",
                     "see docs/build/sqlite.md#put-rows-or-columns-back",
                     *obstacle.advice,
+                    # Reading a large database can outlast the history.
+                    "if the history no longer has that time: " + from_a_backup(name, time),
                 ),
             ) from obstacle
 
