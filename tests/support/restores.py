@@ -8,10 +8,10 @@ from zraft.topology.paths import ClusterFile, cluster_dir, render_cluster_file
 
 
 class RecordingReporter:
-    """A `Reporter` that keeps the warnings, and checks how steps are used."""
+    """A `Reporter` that keeps what it is told, and checks how steps are used."""
 
     def __init__(self):
-        self.warnings = []
+        self.warnings, self.steps = [], []
         self._is_working = False
 
     @contextmanager
@@ -25,6 +25,7 @@ class RecordingReporter:
 
     def progress(self, text):
         assert self._is_working, f"the terminal would not show: {text}"
+        self.steps.append(text)
 
     def warning(self, text):
         self.warnings.append(text)

@@ -60,9 +60,9 @@ def test_saved_followed_and_fetched_backups_lack_deleted_rows(tmp_path, monkeypa
         monkeypatch.delattr(scrubbing, "UnusedBytes")
         monkeypatch.delattr(assembly, "verify_backup")
         path, newest = tmp_path / "shop.db", {"before_us": None, "chain": None}
-        export_from_copy(
-            follower.destination, "shop", path, RecordingReporter(), may_replace=False, **newest
-        )
+        report = RecordingReporter()
+        export_from_copy(follower.destination, "shop", path, report, may_replace=False, **newest)
+        assert {"0 MiB checked", "0 MiB copied"} <= {*report.steps}
         assert [word in path.read_bytes() for word in (b"late", b"gone")] == [True, False]
 
 

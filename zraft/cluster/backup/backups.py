@@ -203,6 +203,7 @@ def rewrite_backup(
     *,
     snapshot: tuple[SnapshotMeta, Iterator[Section]] | None = None,
     purpose: Purpose = Purpose.FINAL,
+    progress: Progress = _silent,
     warn: Progress = _silent,
 ) -> Backup:
     """Write a backup again, with later changes and without deleted values.
@@ -212,14 +213,13 @@ def rewrite_backup(
     Raises:
         StorageError: the backup is damaged, a disk operation failed, or `path` exists.
     """
-    read = partial(read_sections, backup)
-    meta, sections = snapshot or (backup.meta, read())
+    meta, sections = snapshot or (backup.meta, read_sections(backup))
     meta, sections = _without_deleted(
         backup.path,
         meta,
         backup.origin,
-        sections,
-        read,
+        counted_sections(sections, "copied", progress),
+        lambda: counted_sections(read_sections(backup), "checked", progress),
         changes=changes,
         purpose=purpose,
         warn=warn,

@@ -136,6 +136,7 @@ class Assembly:
             None if self._last == self._files[0] else self._changes,
             snapshot=None if self._rights is None else with_rights(backup, self._rights),
             purpose=purpose,
+            progress=self._report.progress,
             warn=self._report.warning,
         )
 
