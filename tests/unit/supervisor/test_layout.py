@@ -326,6 +326,16 @@ def test_what_others_cannot_reach_is_refused(text: str, reason: str) -> None:
         parse_host(text, "--host")
 
 
+def test_a_machine_without_a_route_is_told_of_no_address(monkeypatch):
+    def unreachable(*_):
+        raise OSError
+
+    monkeypatch.setattr("zraft.cluster.connect.ports.address_towards", unreachable)
+    with pytest.raises(ControlError) as caught:
+        parse_host("192.0.2.7", "--host")
+    assert caught.value.why == "it has no default route"
+
+
 def test_a_cluster_without_tcp_needs_no_key(link: Path) -> None:
     """No port, no file, and the same description."""
     place, cluster = made(link)

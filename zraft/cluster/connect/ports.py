@@ -191,9 +191,10 @@ def _is_ours(number: str) -> bool:
 
 
 def _not_ours(flag: str, host: str) -> ControlError:
+    own = _outward_address()
     return ControlError(
         f"{flag}: {printable(host)} is not an address of this machine",
-        why=f"it reaches others from {_example()}",
+        why=f"it reaches others from {own}" if own else "it has no default route",
         try_="hostname -I    shows all its addresses",
     )
 
@@ -207,10 +208,14 @@ def address_towards(host: str, port: int) -> str:
 
 
 def _example() -> str:
+    return _outward_address() or "10.0.0.1"
+
+
+def _outward_address() -> str | None:
     try:
         return address_towards("192.0.2.1", 9)  # an address reserved for documentation
     except OSError:
-        return "10.0.0.1"
+        return None
 
 
 def free_block(host: str, slots: int, first: int = 0) -> int:
