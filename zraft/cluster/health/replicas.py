@@ -52,7 +52,7 @@ class StoreUsage(Struct, frozen=True):
         """That size beside the quota, which must not be 0."""
         sizes = f"{rounded_size(self.counted_bytes)} of {rounded_size(self.max_bytes)}"
         text = f"{sizes} ({100 * self.counted_bytes // self.max_bytes} %)"
-        if largest := self.largest_database_bytes:
+        if largest := min(self.largest_database_bytes, self.counted_bytes):
             text += f"; the largest SQLite database takes about {rounded_size(largest)}"
         return text
 
