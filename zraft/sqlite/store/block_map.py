@@ -34,6 +34,8 @@ class BlockMap:
         """The parts of the file whose hashes a reader has asked for."""
         self.unswept = 0
         """After a gap, how many blocks the sweep has yet to check."""
+        self.header = -1, b""
+        """A version, and its block 0. Each transaction reads that, and many read nothing else."""
         self._origin, self._refused = origin, Saved()
         self._compared_at = origin.commit or -SAVE_AFTER_COMMITS
         self._learnt = 0  # hashes, since then

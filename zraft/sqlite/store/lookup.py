@@ -13,6 +13,7 @@ from zraft.sqlite.store.layout import BLOCK_BYTES
 from zraft.sqlite.store.slots import HASH, INTACT, SLOT_BYTES
 
 RUN_SLOTS = 16  # more would push SQLite's own data out of the processor's cache
+SCAN_STEPS = 4  # fewer are the schema and one path down a B-tree
 MAX_STEP = 8  # blocks from one read to the next, in a scan
 
 
@@ -46,7 +47,7 @@ class Lookup:
     def _read(self, number: int) -> None:
         # A system call costs as much as several slots, so a scan reads ahead.
         self._steps = self._steps + 1 if 0 <= number - self._end < MAX_STEP else 0
-        count = RUN_SLOTS if self._steps > 1 else 1
+        count = RUN_SLOTS if self._steps > SCAN_STEPS else 1
         if len(self._parts) < count:
             self._make_room(count)
         self._slots.read_into(self._run if count > 1 else self._single, number)

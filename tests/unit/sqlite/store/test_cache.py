@@ -16,6 +16,7 @@ from zraft.machine.kv.keyspace import item_hash
 from zraft.sqlite.admin.catalog import database_in, summary
 from zraft.sqlite.store import block_map, layout, lookup, shared_files, slots, writer
 from zraft.sqlite.store.layout import BLOCK_BYTES, State
+from zraft.sqlite.store.reader import Reader
 from zraft.sqlite.store.slots import FIRST_SLOT, SLOT_BYTES
 
 HOST = "web1"
@@ -447,3 +448,17 @@ def test_rule_10_a_database_that_is_gone_is_erased_for_idle_processes_too(site, 
 def test_rule_11_the_file_hides_no_damage_from_the_list(site, idle):
     site.kv.delete(KEYS.block(0))
     assert summary(database_in(site.process(HOST), "db")).state == "damaged"
+
+
+def test_each_snapshot_gets_its_own_header_from_memory(site, monkeypatch):
+    process = site.process(HOST)
+    db, database = process.connect(), database_in(process, "db")
+    readers = []
+    for number in range(3):
+        db.execute(f"PRAGMA user_version = {number + 1}")
+        readers.append(Reader(database, database.read_snapshot()))
+    for number in 0, 2, 1, 0, 2:
+        assert readers[number].header()[60:64] == (number + 1).to_bytes(4)
+    assert one(db) == 0
+    monkeypatch.delattr(slots.Slots, "read_into")
+    assert one(db) == 0
