@@ -4,7 +4,7 @@
     caller URL CA_FILE  grpcio, with prepared bytes: less work than any library for etcd does
 
 One call at a time uses the blocking client, with a thread for each writer. Several calls in flight
-use the client for asyncio, with a task for each.
+use the client for asyncio, with a task for each. It also runs with the zraft of the last release.
 """
 
 import asyncio
@@ -20,7 +20,6 @@ import msgspec
 
 import zraft
 from scripts.benchmarks.helper import say, say_ready
-from zraft.testing.bench.generator import Histogram, Load
 
 MAX_PAUSE_S = 0.08  # of each of several writers, after each call
 TIMEOUT_S = 60
@@ -30,7 +29,11 @@ WARM_UP_CALLS = 20
 class Order(msgspec.Struct):
     """A line of input. The answer has the latencies, and the seconds that they all took."""
 
-    load: Load
+    key: bytes
+    value: bytes | None  # None for a read
+    duration_s: float
+    rate: float
+    outstanding: int
     writers: int
     message: bytes  # the request, as etcd takes it
 
@@ -41,9 +44,9 @@ class Zraft:
         self.for_asyncio = partial(zraft.AsyncClient, cluster, timeout=TIMEOUT_S)
 
     def call(self, client, order):
-        if order.load.read_share:
-            return partial(client.kv.get, order.load.key(0))
-        return partial(client.kv.put, order.load.key(0), b"v" * order.load.size_bytes)
+        if order.value is None:
+            return partial(client.kv.get, order.key)
+        return partial(client.kv.put, order.key, order.value)
 
 
 class Etcd:
@@ -56,20 +59,20 @@ class Etcd:
         self.for_asyncio = partial(grpc.aio.secure_channel, *arguments)
 
     def call(self, channel, order):
-        method = "Range" if order.load.read_share else "Put"
+        method = "Range" if order.value is None else "Put"
         return partial(channel.unary_unary(f"/etcdserverpb.KV/{method}"), order.message)
 
 
 def with_threads(call, order):
-    load, began_s = order.load, time.monotonic()
+    began_s = time.monotonic()
 
     def work(writer):
         draws, took_s = random.Random(writer), []
-        while (start_s := time.monotonic()) < began_s + load.duration_ms / 1000:
+        while (start_s := time.monotonic()) < began_s + order.duration_s:
             call()
             took_s.append(time.monotonic() - start_s)
-            if load.rate:
-                time.sleep(max(0, began_s + len(took_s) / load.rate - time.monotonic()))
+            if order.rate:
+                time.sleep(max(0, began_s + len(took_s) / order.rate - time.monotonic()))
             elif order.writers > 1:
                 time.sleep(draws.uniform(0, MAX_PAUSE_S))
         return took_s
@@ -87,11 +90,11 @@ async def with_tasks(system, order):
         began_s = time.monotonic()
 
         async def work():
-            while (start_s := time.monotonic()) < began_s + order.load.duration_ms / 1000:
+            while (start_s := time.monotonic()) < began_s + order.duration_s:
                 await call()
                 took_s.append(time.monotonic() - start_s)
 
-        await asyncio.gather(*(work() for _ in range(order.load.outstanding)))
+        await asyncio.gather(*(work() for _ in range(order.outstanding)))
         return took_s, time.monotonic() - began_s
 
 
@@ -101,14 +104,11 @@ def main(words):
         say_ready()
         for line in sys.stdin:
             order = msgspec.json.decode(line, type=Order)
-            if order.load.outstanding == 1:
+            if order.outstanding == 1:
                 took_s, elapsed_s = with_threads(system.call(client, order), order)
             else:
                 took_s, elapsed_s = runner.run(with_tasks(system, order))
-            latencies = Histogram()
-            for one in took_s:
-                latencies.add(round(one * 1e9))
-            say(msgspec.json.encode((latencies, elapsed_s)).decode())
+            say(msgspec.json.encode((took_s, elapsed_s)).decode())
 
 
 if __name__ == "__main__":

@@ -89,10 +89,21 @@ def _python(words: Sequence[str], environ: Mapping[str, str]) -> Iterator[Send]:
         def send(traffic: Traffic, duration_ms: int) -> Sample | None:
             if traffic.connections > 1:  # that would measure the generator
                 return None
-            load = replace(traffic.load, duration_ms=duration_ms)
-            order = Order(load, traffic.writers, h2load.request_of(load)[GRPC_HEAD_BYTES:])
+            load = traffic.load
+            order = Order(
+                key=load.key(0),
+                value=None if load.read_share else b"v" * load.size_bytes,
+                duration_s=duration_ms / 1000,
+                rate=load.rate,
+                outstanding=load.outstanding,
+                writers=traffic.writers,
+                message=h2load.request_of(load)[GRPC_HEAD_BYTES:],
+            )
             told = caller.ask(msgspec.json.encode(order).decode(), timeout_ms=duration_ms + STEP_MS)
-            return sample(*msgspec.json.decode(told, type=tuple[Histogram, float]), 0, 0)
+            (took_s, elapsed_s), latencies = msgspec.json.decode(told), Histogram()
+            for one in took_s:
+                latencies.add(round(one * 1e9))
+            return sample(latencies, elapsed_s, 0, 0)
 
         yield send
 

@@ -1,8 +1,11 @@
 """`scripts/compare`: whose turn it is, and what the pages say."""
 
 import argparse
+import os
 import re
 import shutil
+import subprocess
+import sys
 from contextlib import nullcontext
 from pathlib import Path
 
@@ -14,6 +17,8 @@ from scripts.benchmarks.compare.contenders import ROOT, Sample
 from scripts.benchmarks.compare.h2load import grpc_message
 from scripts.benchmarks.compare.rounds import Entrant, Plan, Result, alternate, writes
 from scripts.benchmarks.place import Place
+from tests.releases.programs import LAST, unpack
+from zraft.testing.bench import generator
 
 
 def rates(**by_contender: list[float]) -> Result:
@@ -210,3 +215,18 @@ def test_the_tables_in_the_docs_are_those_of_the_recorded_rounds() -> None:
 def test_a_request_for_etcd_has_lengths_as_protobuf_wants_them() -> None:
     """300 is the example of protobuf's documentation."""
     assert grpc_message(b"k", bytes(300)) == b"\0\0\0\x01\x32\x0a\x01k\x12\xac\x02" + bytes(300)
+
+
+@pytest.mark.slow
+@pytest.mark.needs("history")
+def test_the_helpers_import_only_what_the_last_release_has(tmp_path):
+    source = unpack(LAST, tmp_path)
+    program = f"""
+import runpy, zraft
+from scripts.benchmarks.compare import caller, class_loads, gateway_holder, holder
+runpy.run_path({generator.__file__!r})
+print(zraft.__version__)
+"""
+    environ = os.environ | {"PYTHONPATH": f"{source}:{source / 'supervisor'}:{ROOT}"}
+    printed = subprocess.check_output([sys.executable, "-P", "-c", program], env=environ, text=True)
+    assert printed.strip() == LAST.version
