@@ -46,7 +46,10 @@ class Lookup:
 
     def _read(self, number: int) -> None:
         # A system call costs as much as several slots, so a scan reads ahead.
-        self._steps = self._steps + 1 if 0 <= number - self._end < MAX_STEP else 0
+        if 0 <= number - self._end < MAX_STEP:
+            self._steps += self._steps < 2 * SCAN_STEPS
+        elif self._steps:  # one jump, such as to an inner page, does not end a scan
+            self._steps -= 1
         count = RUN_SLOTS if self._steps > SCAN_STEPS else 1
         if len(self._parts) < count:
             self._make_room(count)
