@@ -90,7 +90,7 @@ def headlines(results: Mapping[str, Result]) -> str:
     result = results["deployed"]
     rows = {title: results[part].figures[row] for title, (part, row) in HEADLINES.items()}
     note = (
-        f"These are medians, with zraft {result.version} and {_etcd_of(result)}."
+        f"These are medians, with {_zraft_of(results)} and {_etcd_of(result)}."
         " The CPU counts all servers' processes, without the delays."
     )
     return f"{_beside_etcd(rows, has_ranges=False)}\n\n{note}"
@@ -125,7 +125,7 @@ def headlines_in_words(results: Mapping[str, Result]) -> str:
 - **A failover** after `kill -9` of an idle leader takes {failover_ms} ms. A leader that hangs
   costs an election timeout, which is 150 to 300 ms by default.
 
-The last two are without the delays. This is zraft {deployed.version} and {_etcd_of(deployed)}."""
+The last two are without the delays. This is {_zraft_of(results)} and {_etcd_of(deployed)}."""
 
 
 def _two_digits(value: float) -> str:
@@ -205,6 +205,12 @@ def _deployed(result: Result) -> list[str]:
         f"zraft {result.release} took part in the same rounds:",
         _table([f"{result.version} ÷ {result.release}", *WAYS], rows),
     ]
+
+
+def _zraft_of(results: Mapping[str, Result]) -> str:
+    """Return "zraft" with the headlines' version. A noisy run leaves its part at an older one."""
+    version, of_cpu = (results[part].version for part in HEADLINE_PARTS)
+    return f"zraft {version}" + f" (for the CPU, {of_cpu})" * (of_cpu != version)
 
 
 def _etcd_of(result: Result) -> str:
