@@ -167,7 +167,7 @@ def test_classes_reach_a_newer_python_only_after_a_clean_stop(tmp_path):
 
 @pytest.mark.thorough
 def test_a_half_upgraded_cluster_keeps_its_results_beside_an_odd_node(tmp_path):
-    """The odd node is the last with the old release, and so still answers its own clients alone."""
+    """The odd node is the last with the old release. The two releases wait for the third voter."""
     before, installed = tmp_path / "before", tmp_path / "installed"
     unpack(LAST, before)
     installed.symlink_to(before)
@@ -188,17 +188,15 @@ def test_a_half_upgraded_cluster_keeps_its_results_beside_an_odd_node(tmp_path):
         project.run("cluster up")
         project.run("node restart n2")
         lead("n2")
-        project.run("node restart n1")
-        assert [project.call("sell") for _ in range(3)] == [7] * 3
         project.run("node stop n1")
         with ThreadPoolExecutor(1) as pool:
             selling = pool.submit(project.call, "sell")
             with contextlib.closing(Cluster.open(NAME, project.environ)) as cluster:
                 assert "Shop.sell" in wait_for_problem(cluster, "voter-awaited").text
             project.run("node start n1")
-            selling.result()  # n3 may have answered its repetition
+            assert selling.result() == 7
         project.run("node stop n3")
-        assert project.call("fees") == [7] * 4
+        assert project.call("fees") == [7]
 
 
 @pytest.mark.thorough
