@@ -28,8 +28,9 @@ def place():
 
 
 @pytest.fixture
-def connect(place):
+def connect(place, monkeypatch):
     """Each connection has an empty cache."""
+    monkeypatch.setenv("XDG_CACHE_HOME", "/dev/null")  # or they would share the host's file
     with ExitStack() as stack:
 
         def connect(cluster=NAME):
@@ -81,7 +82,7 @@ def test_a_snapshot_gets_no_block_of_a_cluster_that_has_gone_back(place, connect
         shutil.copytree(place.directory / "n1", saved, ignore=shutil.ignore_patterns("*.sock"))
         run(place, "node", "start", "n1")
     writer.execute("UPDATE t SET v = 'later'")
-    reader = begin_reading(connect())
+    reader, warm_reader = begin_reading(connect()), begin_reading(writer)
     run(place, "cluster", "down", "--purge", "--yes")
     if way == "restore":
         run(place, "backup", "restore", saved, "-n", "1", "--yes")
@@ -92,3 +93,4 @@ def test_a_snapshot_gets_no_block_of_a_cluster_that_has_gone_back(place, connect
     assert count_of(connect(), "other") == ROWS
     with pytest.raises(sqlite3.OperationalError, match="restored"):
         count_of(reader, "later")
+    assert count_of(warm_reader, "later") == ROWS
