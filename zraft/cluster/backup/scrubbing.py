@@ -29,7 +29,6 @@ _KEY = re.compile(rb"(sqlite/[^/]+/)(?:(b|bn)/([0-9a-f]{8})|(h|t))")
 _HEAD = struct.Struct(">BB24xQ")  # format, state, size
 _FORMAT, _STAGING, _OVERLAY = 1, 1, 2
 _BLOCK_BYTES = 4096
-_WINDOW_BITS = 12  # enough for a block, and quicker to set up than zlib's default
 _ZEROS = zlib.compress(bytes(_BLOCK_BYTES))
 
 type _Item = tuple[bytes, bytes, int, Row]
@@ -129,7 +128,7 @@ class _Database:
         if spans == [(0, _BLOCK_BYTES)]:
             return _ZEROS
         if spans and (new := zeroed(old := zlib.decompress(row[1]), spans)) != old:
-            return zlib.compress(new, 1, _WINDOW_BITS)
+            return zlib.compress(new, 1)
         return row[1]
 
 
