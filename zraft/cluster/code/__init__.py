@@ -9,6 +9,7 @@ installed       comparing the installed classes with those in the log
 edits           refusing a restart with code that needs a deploy
 import_watch    noticing what an import does that would not work in a node
 file_watch      noticing the files that an import looks for in the working directory
+cached_calls    finding the cached functions that methods call, so that those are watched too
 checks          starting the children that load the classes
 child           running a job that imports the classes in a child process
 """

@@ -12,6 +12,7 @@ from importlib.machinery import BuiltinImporter, FrozenImporter
 from pathlib import Path
 from typing import Any
 
+from zraft.cluster.code.cached_calls import cached_functions
 from zraft.cluster.code.checks import ImportJob, ImportReport
 from zraft.cluster.code.child import serve
 from zraft.cluster.code.file_watch import FileWatch
@@ -19,6 +20,7 @@ from zraft.config import BUILT_IN_MACHINE, Machine
 from zraft.errors import ZraftError
 from zraft.machine.load import directory_above
 from zraft.machine.object_settings import directories_of, load_with_build, split_names
+from zraft.machine.objects.machine import ObjectMachine
 from zraft.machine.own_modules import file_of, imported_modules
 from zraft.text import printable
 
@@ -48,19 +50,25 @@ class ImportWatch:
         modules = self._modules & sys.modules.keys()
         return sorted({directory_above(sys.modules[name], name) for name in modules} - {""})
 
-    def faults(self, *project: str) -> list[str]:
+    def faults(self, kinds: Collection[type], *project: str) -> list[str]:
         """Return what would work differently on a node, also if the import has failed.
 
         Args:
+            kinds: the classes. This calls the cached functions that their methods use.
             project: further directories in which the user may keep the application's files.
         """
         loaded = [*map(Path, self.directories())]
         homes = loaded or [*map(Path, directories_of(self._settings))]
         roots = {*homes, *(one.parent for one in homes if one.name == "src"), *map(Path, project)}
-        found = [*_missed_files(self._files, roots), *_hidden_modules(loaded)]
-        if self._uses_cluster:
-            found.append(_USES_CLUSTER)
-        return [*map(printable, found)]
+        found = [*_hidden_modules(loaded), *[_USES_CLUSTER] * self._uses_cluster]
+        seekers = dict.fromkeys(self._files.missed(roots), "importing your classes")
+        for function in cached_functions(kinds):
+            with suppress(Exception, SystemExit):  # it needs arguments, or a command will fail
+                function()
+            for missed in self._files.missed(roots):
+                seekers.setdefault(missed, f"{function.__name__}()")
+        missed_files = (_missed_file(seeker, *missed) for missed, seeker in seekers.items())
+        return [*map(printable, [*missed_files, *found])]
 
 
 def _is_importing() -> bool:
@@ -70,14 +78,13 @@ def _is_importing() -> bool:
     return any(frame.f_code.co_name == "<module>" for frame, _ in traceback.walk_stack(None))
 
 
-def _missed_files(files: FileWatch, roots: Collection[Path]) -> Iterator[str]:
-    for wanted, file in files.missed(roots):
-        yield (
-            f"importing your classes looks for {wanted} in the working directory."
-            f" Nodes run in /, so they do not read {file}. Use an absolute path that"
-            " leads there, which you can build from __file__. If a library looks for it,"
-            " import that library inside `with contextlib.chdir(...)`"
-        )
+def _missed_file(seeker: str, wanted: str, file: str) -> str:
+    return (
+        f"{seeker} looks for {wanted} in the working directory."
+        f" Nodes run in /, so they do not read {file}. Use an absolute path that"
+        " leads there, which you can build from __file__. If a library looks for it,"
+        " import that library inside `with contextlib.chdir(...)`"
+    )
 
 
 def _hidden_modules(directories: Collection[Path]) -> Iterator[str]:
@@ -132,9 +139,12 @@ def _imported_names(file: Path) -> Iterator[str]:
 
 def _report(job: ImportJob) -> ImportReport:
     watch = ImportWatch(job.settings)
+    kinds: list[type] = []
     with suppress(ZraftError, SystemExit):  # a node reports that, and a fault may explain it
-        load_with_build(job.settings)
-    return ImportReport(variables={**os.environb}, faults=watch.faults(os.fsdecode(job.project)))
+        machine, kinds, _ = load_with_build(job.settings)
+        kinds += [machine.kind] if isinstance(machine, ObjectMachine) else []
+    variables = {**os.environb}  # those of the import alone
+    return ImportReport(variables=variables, faults=watch.faults(kinds, os.fsdecode(job.project)))
 
 
 if __name__ == "__main__":

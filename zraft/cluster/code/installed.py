@@ -64,15 +64,15 @@ def check_installed(
     try:
         machine, kinds, build = load_with_build(settings)
     except ConfigError as error:
-        error.why = "\n".join([error.why, *watch.faults()])
+        error.why = "\n".join([error.why, *watch.faults([])])
         raise
-    import_faults = watch.faults()
     drop_stale_bytecode(build.modules)
     classes = {
         kind.__name__: cast(ObjectMachine, make_machine(kind, kind.__name__)) for kind in kinds
     }
     if isinstance(machine, ObjectMachine):
         classes[""] = machine
+    import_faults = watch.faults([one.kind for one in classes.values()])
     if request.against and request.held:  # a deploy, which is the time to correct the code
         check_new_code(classes, import_faults)
     versions = []

@@ -105,3 +105,76 @@ def test_a_hidden_module_counts_only_if_the_project_would_import_it(tmp_path):
     (tmp_path / "fees.py").write_text("import time\nfrom statistics import mean")
     (fault,) = faults_of(tmp_path, "import fees")
     assert f"hides {tmp_path}/statistics.py" in fault
+
+
+CONFIG = """\
+import configparser, functools, pathlib
+
+def read(path):
+    settings = configparser.ConfigParser()
+    settings.read(path)
+    return settings.getint("shop", "fee", fallback=0)
+
+@functools.lru_cache
+def get_fee():
+    return read("shop.ini")
+
+@functools.cache
+def get_right_fee():
+    return read(pathlib.Path(__file__).with_name("shop.ini"))
+
+@functools.cache
+def fee_of(path):
+    return read(path)
+
+@functools.cache
+def mailer():
+    pathlib.Path(__file__).with_name("mailed").touch()
+
+class Prices:
+    @staticmethod
+    def total():
+        return get_fee()
+
+    def mail(self):
+        mailer()
+"""
+TILL = """\
+import zraft
+import config
+from config import Prices, fee_of, get_fee, get_right_fee, mailer
+lazy from late import get_fee as late_fee
+
+class Till(zraft.Replicated):
+    @property
+    def _fee(self):
+        return get_fee()
+
+    @zraft.command
+    def sell(self) -> int:
+        return {fee}
+"""
+
+
+@pytest.mark.ci_cases(3)
+@pytest.mark.parametrize(
+    ("fee", "is_missed"),
+    [
+        ("get_fee()", True),
+        ("config.get_fee()", True),
+        ("late_fee()", True),
+        ("self._fee", True),
+        ("sum(Prices.total() for _ in range(2))", True),
+        ("get_right_fee()", False),
+        ("fee_of('/etc/shop.ini')", False),
+        ("self.mailer", False),
+    ],
+)
+def test_a_cached_function_is_checked_if_a_method_can_call_it(tmp_path, fee, is_missed):
+    (tmp_path / "shop.ini").write_text("[shop]\nfee = 7")
+    (tmp_path / "config.py").write_text(CONFIG)
+    (tmp_path / "late.py").write_text("from config import get_fee")
+    (tmp_path / "till.py").write_text(TILL.format(fee=fee))
+    faults = probe_import(Machine(objects="till:Till", directory=str(tmp_path)), os.environ).faults
+    assert [one.startswith("get_fee() looks for shop.ini") for one in faults] == [True] * is_missed
+    assert not (tmp_path / "mailed").exists()
