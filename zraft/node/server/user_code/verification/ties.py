@@ -89,7 +89,7 @@ class Tie:
         """
         own, reports, history = self._own, self._reports, self._history
         first = min((compare(reports[member], history)[1] for member in self._differing), default=0)
-        first = max(first, own.settled_index + 1)
+        first = max(first, own.settled_index + 1)  # one that was outvoted differs further back
         votes = {(report.vote_index, report.vote_digest) for report in reports.values()}
         votes = {vote for vote in {*votes, (own.vote.index, own.vote.digest)} if vote[0] >= first}
         cases: dict[MemberId, tuple[bool, bool]] = {}
