@@ -8,11 +8,9 @@ at once, which `zraft logs` shows too.
 import io
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Buffer, Callable
 from contextlib import suppress
 from typing import ClassVar
-
-lazy from _typeshed import ReadableBuffer
 
 lazy from zraft.node.replays import Replays
 
@@ -38,7 +36,7 @@ class PrintedLines(io.FileIO):
         self._allowed = LINES_PER_S  # for the rest of the window
         self._window_end_ms = 0
 
-    def write(self, buffer: ReadableBuffer, /) -> int:
+    def write(self, buffer: Buffer, /) -> int:
         """Queue the lines of this text, as far as the limits allow."""
         data = bytes(buffer)
         # No call here: it would count towards the recursion limit of the user's command.
