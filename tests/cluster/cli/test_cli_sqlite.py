@@ -203,6 +203,11 @@ def test_without_a_terminal_a_long_transfer_writes_lines_of_progress(
     for verb in "export", "import":
         done = run_in_process(["sqlite", verb, "long", "a.db", "--yes"], environ, cwd=tmp_path)
         assert f"{verb}ed 4096 bytes of 8192 bytes" in done.stderr.decode()
+    zraft("sqlite", "shell", "long", "INSERT INTO t VALUES (1)")
+    time = zraft("sqlite", "undo", "long", "--limit", "1", "--field", "commits.0.time").strip()
+    done = run_in_process(["sqlite", "undo", "long", "--at", time, "--yes"], environ, cwd=tmp_path)
+    assert "read 4096 bytes of 8192 bytes" in done.stderr.decode()
+    assert rows(zraft, "long", "SELECT a FROM t") == []
 
 
 @pytest.mark.ci_cases(1)
