@@ -462,3 +462,10 @@ def test_each_snapshot_gets_its_own_header_from_memory(site, monkeypatch):
     assert one(db) == 0
     monkeypatch.delattr(slots.Slots, "read_into")
     assert one(db) == 0
+
+
+def test_a_new_database_inherits_no_settings_from_one_that_its_host_has_dropped(site, idle):
+    database_in(site.process(HOST), "db").drop()
+    db = idle.connect()
+    db.executescript("PRAGMA page_size = 8192; PRAGMA auto_vacuum = FULL; CREATE TABLE u (w)")
+    assert (one(db, "PRAGMA page_size"), one(db, "PRAGMA auto_vacuum")) == (8192, 1)
