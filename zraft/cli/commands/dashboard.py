@@ -170,7 +170,7 @@ def export(
         raise ControlError(
             "--time, --nodes and --break are for a seed",
             why="only a simulated run can be repeated",
-            try_=suggest("dashboard export", file, from_="42"),
+            try_=suggest("dashboard export", file, from_="42", cluster=""),
         )
     if values is False:
         recording.drop_values()

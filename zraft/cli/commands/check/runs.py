@@ -185,4 +185,5 @@ def _write_shortfalls(out: Output, shortfalls: list[str]) -> None:
 def _write_directory(out: Output, code: int, directory: Path) -> None:
     out.line(f"run saved  {directory}")
     if code == EXIT_CHECK_FAILED:
-        out.line("see it     " + suggest("dashboard export failed.html --values", from_=directory))
+        export = suggest("dashboard export failed.html --values", from_=directory, cluster="")
+        out.line("see it     " + export)
