@@ -9,8 +9,8 @@
     .venv/bin/python scripts/bench_backups.py --upkeep --megabytes 1000
 
 This measures the copy's greatest age instead, on three hosts with addresses of the loopback device:
-during a daily full backup, while the leader's host is replaced, and after a migration that
-rewrites half of the rows.
+during a daily full backup and a rolling restart, while the leader's host is replaced, and after a
+migration that rewrites half of the rows.
 
 It needs Linux, the extra `sqlite`, and about 15 times the database's size in $TMPDIR.
 """
@@ -277,6 +277,8 @@ def measure_upkeep(megabytes: int) -> None:
             second = partial(wait_for, lambda: len(chains_in(Folder(COPY).paths())) > 1)
             measure_beside(load, "daily full backup", second)
         with fresh_follower(load) as pid:
+            restart = partial(on_host, 1, "cluster", "restart", "--rolling", "-q")
+            measure_beside(load, "rolling restart", restart)
             measure_beside(load, "replacement of a host", replace_leader)
             begun, files = time.time(), {*COPY.glob("2*/*")}
             load.migrate()
