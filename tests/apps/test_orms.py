@@ -63,7 +63,7 @@ def run(python, tmp_path, monkeypatch):
     with zraft.start(nodes=1) as cluster:
         monkeypatch.setenv("ZRAFT_CLUSTER", cluster.name)
         yield run
-        connecting.shared_cluster(None).client.close()
+        connecting.shared_cluster(None).close()
 
 
 def rows(sql):
