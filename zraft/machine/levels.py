@@ -43,6 +43,7 @@ from typing import NamedTuple, Protocol, runtime_checkable
 
 import msgspec
 
+from zraft._version import __version__
 from zraft.core.model import LEAP as LEAP  # noqa: PLC0414
 from zraft.errors import DecodeError, LevelError
 from zraft.machine.apply import OnError
@@ -316,7 +317,7 @@ def check_level(level: Level, where: str) -> None:
     """
     if level.number > NEWEST.number:
         raise LevelError(
-            f"this cluster runs at level {level.number}, which zraft {NEWEST.version} cannot",
+            f"this cluster runs at level {level.number}, which zraft {__version__} cannot",
             why=f"{where} raised it; this program knows the levels up to {NEWEST.number}",
             try_=f"install zraft {level.version} or newer on this host, then start the node or the"
             " command again",
