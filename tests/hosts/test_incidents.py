@@ -20,7 +20,6 @@ from tests.hosts.clusters import invitation_in
 from tests.hosts.disks import ext4
 from tests.hosts.drill import DISK_MIB, SETTINGS, eventually, new_drill
 from tests.hosts.network import PROGRAM, hosts
-from tests.releases.programs import COMMAND, RELEASES, python, unpack
 from tests.support.advice import commands_in
 from zraft import clock
 
@@ -415,6 +414,7 @@ def test_a_clock_is_ten_minutes_off(drill):
     library = drill.c.run("faketime -m -f +0 printenv LD_PRELOAD").strip()
     drill.restart_c(
         f"env LD_PRELOAD={library} FAKETIME_TIMESTAMP_FILE={offset} FAKETIME_CACHE_DURATION=1"
+        " NO_FAKE_STAT=1"  # or each process would find all bytecode stale, and compile it again
         f" DONT_FAKE_MONOTONIC=1 PYTHONPATH={drill.c.directory} {PROGRAM}"
     )
     problem = drill.expect("clock-off", "n3")
@@ -487,10 +487,12 @@ def test_the_descriptors_are_exhausted(drill):
     drill.restart_c()
 
 
-@pytest.mark.needs("history")
 def test_an_upgrade_is_half_finished(drill):
+    """The real last release may not know this cluster's level, so c only has its number."""
     directory = Path(tempfile.mkdtemp(dir=drill.c.directory))
-    drill.restart_c(shlex.join([*python(unpack(RELEASES[-1], directory)), "-c", COMMAND]))
+    code = "import zraft._version as v; zraft.__version__ = v.__version__ = v.LAST_RELEASE"
+    (directory / "sitecustomize.py").write_text(f"import zraft\n{code}")
+    drill.restart_c(f"env PYTHONPATH={directory} {PROGRAM}")
     problem = drill.expect("versions-differ", "cluster")
     drill.c.zraft("cluster up")  # "on each host"
     drill.resolve(problem)
