@@ -60,8 +60,9 @@ class ImportWatch:
         loaded = [*map(Path, self.directories())]
         homes = loaded or [*map(Path, directories_of(self._settings))]
         roots = {*homes, *(one.parent for one in homes if one.name == "src"), *map(Path, project)}
-        found = [*_hidden_modules(loaded), *[_USES_CLUSTER] * self._uses_cluster]
         seekers = dict.fromkeys(self._files.missed(roots), "importing your classes")
+        # Only now: the watch would count this search as one of the import's own.
+        found = [*_hidden_modules(loaded), *[_USES_CLUSTER] * self._uses_cluster]
         for function in cached_functions(kinds):
             with suppress(Exception, SystemExit):  # it needs arguments, or a command will fail
                 function()
