@@ -1,53 +1,123 @@
 """Finds the cached functions that the commands and queries of a class can call.
 
 Such a function is a part of the import that is put off, as is a `get_settings()` with `@lru_cache`.
-The search follows the names in the user's own code, and runs none of it.
+The search follows the names in the user's own code, and runs none of it but its imports.
+It tests with `type` throughout, because `isinstance` would wake up a lazy proxy.
 """
 
 import dis
+import gc
 import inspect
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
-from functools import _lru_cache_wrapper
-from types import CodeType, FunctionType, LazyImportType
+from functools import _lru_cache_wrapper, cached_property, partial
+from operator import methodcaller
+from types import CellType, CodeType, FunctionType, LazyImportType, MethodType, ModuleType
+from typing import Any, get_args, get_type_hints
 
 from zraft.machine.objects.classes import methods_of
-from zraft.machine.own_modules import own_modules
+from zraft.machine.own_modules import file_of, is_own_module, namespace_of
+
+_MAX_PARTS = 200  # a larger container has data, and is no table of functions
+_CONTAINERS = (dict, list, tuple, CellType)
+_WRAPPERS = (staticmethod, classmethod, property, partial, MethodType, _lru_cache_wrapper)
 
 
-def cached_functions(kinds: Collection[type]) -> list[Callable[[], object]]:
-    """Return those functions. Some may need arguments."""
-    modules = own_modules([kind.__module__ for kind in kinds])
-    module_ids = {*map(id, modules.values())}
-    pending: list[object] = [*kinds, *(one.function for kind in kinds for one in methods_of(kind))]
-    reached: dict[int, object] = {}
-    attributes: set[str] = set()  # that the code uses, of whatever object
-    holders: list[object] = []  # the user's classes and modules, which may have those
-    while pending:
-        for one in pending:  # it grows
-            if id(one) in reached:
-                continue
-            reached[id(one)] = one
-            kind = type(one)  # `isinstance` would wake up a lazy proxy
-            if kind in (staticmethod, classmethod, _lru_cache_wrapper, FunctionType):
-                pending.append(getattr(one, "__wrapped__", None))
-            if type(one) is property:
-                pending.append(one.fget)
-            elif type(one) is LazyImportType:
-                with suppress(Exception):  # the module is optional
-                    pending.append(one.resolve())
-            elif type(one) is FunctionType and one.__module__ in modules:
-                pending += map(one.__globals__.get, _names(one.__code__, "LOAD_GLOBAL"))
-                attributes.update(_names(one.__code__, "LOAD_ATTR", "LOAD_SUPER_ATTR"))
-            elif id(one) in module_ids or (issubclass(kind, type) and one.__module__ in modules):
-                holders.append(one)
-        found = (inspect.getattr_static(one, name, None) for one in holders for name in attributes)
-        pending = [one for one in found if id(one) not in reached]
-    return [one for one in reached.values() if type(one) is _lru_cache_wrapper]
+def cached_calls(kinds: Collection[type]) -> Iterator[tuple[str, Callable[[], object]]]:
+    """Yield the name of each such function, and a call of it. Some lack arguments."""
+    return _Search({kind.__module__.partition(".")[0] for kind in kinds}).run(
+        [*kinds, *(one.function for kind in kinds for one in methods_of(kind))]
+    )
 
 
-def _names(code: CodeType, *operations: str) -> Iterator[str]:
-    yield from (one.argval for one in dis.get_instructions(code) if one.opname in operations)
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from _names(constant, *operations)
+class _Search:
+    def __init__(self, users_packages: Collection[str]) -> None:
+        self._users_packages = users_packages
+        self._reached: dict[int, object] = {}
+        self._attributes = {"__init__", "__post_init__", "__call__"}  # used, of whatever object
+        self._holders: list[object] = []  # the user's objects, which may have those
+
+    def run(self, pending: list[Any]) -> Iterator[tuple[str, Callable[[], object]]]:
+        while pending:
+            for one in pending:  # it grows
+                if id(one) not in self._reached:
+                    self._reached[id(one)] = one
+                    if type(one) is _lru_cache_wrapper:
+                        yield getattr(one, "__name__", "partial"), one
+                    with suppress(Exception):  # such as a module that is optional
+                        pending += self._parts(one)
+            members = (member for *_, member in self._members())
+            pending = [one for one in members if id(one) not in self._reached]
+        for holder, name, member in self._members():
+            function = member.__func__ if type(member) is classmethod else member
+            if type(member) is cached_property:
+                yield name, partial(getattr, holder, name)
+            elif type(function) is _lru_cache_wrapper:
+                yield name, partial(methodcaller(name), holder)  # with `cls` or `self`
+
+    def _members(self) -> Iterator[tuple[object, str, Any]]:
+        for holder in self._holders:
+            for name in sorted(self._attributes):
+                yield holder, name, inspect.getattr_static(holder, name, None)
+
+    def _parts(self, one: Any) -> Iterator[object]:
+        """Yield what a use of this object may use in turn."""
+        kind = type(one)
+        if kind in _CONTAINERS or kind in _WRAPPERS:
+            yield from gc.get_referents(one)[:_MAX_PARTS]
+        elif kind is cached_property:
+            yield one.func
+        elif kind is LazyImportType:
+            yield one.resolve()
+        elif kind is FunctionType:
+            yield one.__closure__  # also that of a library's decorator
+            if self._is_own(inspect.getmodule(one)):
+                yield one.__defaults__, one.__kwdefaults__
+                yield from self._used_by(one.__code__, one.__globals__)
+                yield from _types(*get_type_hints(one).values())
+        elif issubclass(kind, type):
+            if self._is_own(inspect.getmodule(one)):
+                self._holders.append(one)
+                yield one.__bases__  # for `super()`
+                yield from _types(*get_type_hints(one).values())
+        elif self._is_own(one if kind is ModuleType else inspect.getmodule(kind)):
+            self._holders.append(one)
+            yield kind
+
+    def _is_own(self, module: object) -> bool:
+        file, name = file_of(module), namespace_of(module).get("__name__", "")
+        return file is not None and is_own_module(name, str(file), self._users_packages)
+
+    def _used_by(self, code: CodeType, scope: dict[str, Any]) -> Iterator[object]:
+        """Yield the globals and the imports of some code, and note its attributes."""
+        steps = [one for one in dis.get_instructions(code) if one.opname != "EXTENDED_ARG"]
+        for number, step in enumerate(steps):
+            if step.opname == "LOAD_GLOBAL":
+                with suppress(Exception):
+                    yield _beyond_modules(scope.get(step.argval), steps[number + 1 :])
+            elif step.opname == "IMPORT_NAME":
+                level, names = (one.argval for one in steps[number - 2 : number])
+                with suppress(Exception):
+                    yield __import__(step.argval, scope, None, names, level)
+            elif step.opname in {"LOAD_ATTR", "LOAD_SUPER_ATTR", "IMPORT_FROM"}:
+                self._attributes.add(step.argval)
+        for constant in code.co_consts:
+            if isinstance(constant, CodeType):
+                yield from self._used_by(constant, scope)
+
+
+def _beyond_modules(value: Any, steps: list[dis.Instruction]) -> object:
+    """Follow `shop.config.FEE` to its end, so that nothing else of those modules counts as used."""
+    for step in steps:
+        if type(value) is LazyImportType:
+            value = value.resolve()
+        if type(value) is not ModuleType or step.opname != "LOAD_ATTR":
+            break
+        value = namespace_of(value).get(step.argval)
+    return value
+
+
+def _types(*hints: object) -> Iterator[object]:
+    for hint in hints:
+        yield hint
+        yield from _types(*get_args(hint))

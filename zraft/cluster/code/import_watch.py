@@ -5,6 +5,7 @@ It changes the process until that ends, so only short-lived children use it. The
 
 import ast
 import os
+import signal
 import sys
 from collections.abc import Collection, Iterator
 from contextlib import suppress
@@ -12,7 +13,7 @@ from importlib.machinery import BuiltinImporter, FrozenImporter
 from pathlib import Path
 from typing import Any
 
-from zraft.cluster.code.cached_calls import cached_functions
+from zraft.cluster.code.cached_calls import cached_calls
 from zraft.cluster.code.checks import ImportJob, ImportReport
 from zraft.cluster.code.child import serve
 from zraft.cluster.code.file_watch import FileWatch
@@ -24,6 +25,8 @@ from zraft.machine.objects.machine import ObjectMachine
 from zraft.machine.own_modules import file_of, imported_modules
 from zraft.text import printable
 
+CALLS_S = 5  # for all cached functions together, so that a slow one does not fail the check
+_LATE_IMPORT = "code that a method uses"
 _USES_CLUSTER = (
     "importing your classes connects to the cluster, so no node may be able to start after a full"
     " stop or a restore. Make the client with lazy=True, and call it only after the import"
@@ -63,11 +66,16 @@ class ImportWatch:
         seekers = dict.fromkeys(self._files.missed(roots), "importing your classes")
         # Only now: the watch would count this search as one of the import's own.
         found = [*_hidden_modules(loaded), *[_USES_CLUSTER] * self._uses_cluster]
-        for function in cached_functions(kinds):
-            with suppress(Exception, SystemExit):  # it needs arguments, or a command will fail
-                function()
-            for missed in self._files.missed(roots):
-                seekers.setdefault(missed, f"{function.__name__}()")
+        signal.signal(signal.SIGALRM, signal.default_int_handler)
+        with suppress(KeyboardInterrupt):
+            signal.alarm(CALLS_S)
+            for name, call in cached_calls(kinds):
+                seekers = dict.fromkeys(self._files.missed(roots), _LATE_IMPORT) | seekers
+                with suppress(Exception, SystemExit):  # it needs arguments, or a command will fail
+                    call()
+                seekers = dict.fromkeys(self._files.missed(roots), f"{name}()") | seekers
+            signal.alarm(0)
+        seekers = dict.fromkeys(self._files.missed(roots), _LATE_IMPORT) | seekers
         missed_files = (_missed_file(seeker, *missed) for missed, seeker in seekers.items())
         return [*map(printable, [*missed_files, *found])]
 

@@ -108,7 +108,7 @@ def test_a_hidden_module_counts_only_if_the_project_would_import_it(tmp_path):
 
 
 CONFIG = """\
-import configparser, functools, pathlib
+import configparser, dataclasses, functools, pathlib, time
 
 def read(path):
     settings = configparser.ConfigParser()
@@ -138,6 +138,38 @@ class Prices:
 
     def mail(self):
         mailer()
+
+@dataclasses.dataclass(frozen=True)
+class Order:
+    fee: int = dataclasses.field(default_factory=lambda: get_fee())
+
+class Pricer:
+    def price(self):
+        return get_fee()
+
+class CheapPricer(Pricer):
+    def price(self):
+        return super().price() - 1
+
+@dataclasses.dataclass(frozen=True)
+class Line:
+    def cost(self):
+        return get_fee()
+
+class Settings:
+    @classmethod
+    @functools.cache
+    def get_fee(cls):
+        return read("shop.ini")
+
+class LazySettings:
+    @functools.cached_property
+    def get_fee(self):
+        return read("shop.ini")
+
+pricer, settings, RULES = CheapPricer(), LazySettings(), {"fee": lambda: get_fee()}
+partial_fee = functools.cache(functools.partial(get_fee))
+connect = functools.cache(lambda: time.sleep(600))
 """
 TILL = """\
 import zraft
@@ -146,6 +178,12 @@ from config import Prices, fee_of, get_fee, get_right_fee, mailer
 lazy from late import get_fee as late_fee
 
 class Till(zraft.Replicated):
+    lines: list[config.Line]
+
+    def _imported_fee(self):
+        from late import get_fee
+        return get_fee()
+
     @property
     def _fee(self):
         return get_fee()
@@ -154,6 +192,14 @@ class Till(zraft.Replicated):
     def sell(self) -> int:
         return {fee}
 """
+
+
+def faults_of_till(project, fee):
+    (project / "shop.ini").write_text("[shop]\nfee = 7")
+    (project / "config.py").write_text(CONFIG)
+    (project / "late.py").write_text("from config import get_fee")
+    (project / "till.py").write_text(TILL.format(fee=fee))
+    return probe_import(Machine(objects="till:Till", directory=str(project)), os.environ).faults
 
 
 @pytest.mark.ci_cases(3)
@@ -165,16 +211,30 @@ class Till(zraft.Replicated):
         ("late_fee()", True),
         ("self._fee", True),
         ("sum(Prices.total() for _ in range(2))", True),
+        ("self._imported_fee()", True),
+        ("self.lines[0].cost()", True),
+        ("config.Order().fee", True),
+        ("config.pricer.price()", True),
+        ("config.RULES['fee']()", True),
+        ("config.Settings.get_fee()", True),
+        ("config.settings.get_fee", True),
         ("get_right_fee()", False),
         ("fee_of('/etc/shop.ini')", False),
-        ("self.mailer", False),
+        ("config.get_right_fee() + self.mailer", False),
     ],
 )
 def test_a_cached_function_is_checked_if_a_method_can_call_it(tmp_path, fee, is_missed):
-    (tmp_path / "shop.ini").write_text("[shop]\nfee = 7")
-    (tmp_path / "config.py").write_text(CONFIG)
-    (tmp_path / "late.py").write_text("from config import get_fee")
-    (tmp_path / "till.py").write_text(TILL.format(fee=fee))
-    faults = probe_import(Machine(objects="till:Till", directory=str(tmp_path)), os.environ).faults
+    faults = faults_of_till(tmp_path, fee)
     assert [one.startswith("get_fee() looks for shop.ini") for one in faults] == [True] * is_missed
     assert not (tmp_path / "mailed").exists()
+
+
+def test_a_cached_function_needs_no_name(tmp_path):
+    (fault,) = faults_of_till(tmp_path, "config.partial_fee()")
+    assert "looks for shop.ini" in fault
+
+
+@pytest.mark.thorough
+def test_a_cached_function_that_hangs_hides_no_fault(tmp_path):
+    (fault,) = faults_of_till(tmp_path, "get_fee() + config.connect()")
+    assert fault.startswith("get_fee() looks for shop.ini")
