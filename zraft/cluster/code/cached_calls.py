@@ -8,6 +8,7 @@ It tests with `type` throughout, because `isinstance` would wake up a lazy proxy
 import dis
 import gc
 import inspect
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from functools import _lru_cache_wrapper, cached_property, partial
@@ -19,15 +20,25 @@ from zraft.machine.objects.classes import methods_of
 from zraft.machine.own_modules import file_of, is_own_module, namespace_of
 
 _MAX_PARTS = 200  # a larger container has data, and is no table of functions
-_CONTAINERS = (dict, list, tuple, CellType)
-_WRAPPERS = (staticmethod, classmethod, property, partial, MethodType, _lru_cache_wrapper)
+_MAX_INSTANCES = 10  # of one class, because more of them are data too
+_CONTAINERS = (dict, list, tuple, CellType, property, partial, MethodType)
 
 
 def cached_calls(kinds: Collection[type]) -> Iterator[tuple[str, Callable[[], object]]]:
     """Yield the name of each such function, and a call of it. Some lack arguments."""
-    return _Search({kind.__module__.partition(".")[0] for kind in kinds}).run(
-        [*kinds, *(one.function for kind in kinds for one in methods_of(kind))]
-    )
+    methods = [one.function for kind in kinds for one in methods_of(kind)]
+    search = _Search({kind.__module__.partition(".")[0] for kind in kinds})
+    return search.run(_with_declared_types([*kinds, *methods]))
+
+
+def _with_declared_types(found: list[Any]) -> list[Any]:
+    """Add the types of fields and arguments, whose methods may be called without naming them."""
+    for one in found:  # it grows
+        with suppress(Exception):  # not all of them have hints
+            found += [
+                hint for hint in get_args(one) or get_type_hints(one).values() if hint not in found
+            ]
+    return found
 
 
 class _Search:
@@ -36,6 +47,7 @@ class _Search:
         self._reached: dict[int, object] = {}
         self._attributes = {"__init__", "__post_init__", "__call__"}  # used, of whatever object
         self._holders: list[object] = []  # the user's objects, which may have those
+        self._instances = Counter[type]()
 
     def run(self, pending: list[Any]) -> Iterator[tuple[str, Callable[[], object]]]:
         while pending:
@@ -44,7 +56,7 @@ class _Search:
                     self._reached[id(one)] = one
                     if type(one) is _lru_cache_wrapper:
                         yield getattr(one, "__name__", "partial"), one
-                    with suppress(Exception):  # such as a module that is optional
+                    with suppress(Exception, SystemExit):  # such as a module that is optional
                         pending += self._parts(one)
             members = (member for *_, member in self._members())
             pending = [one for one in members if id(one) not in self._reached]
@@ -63,8 +75,10 @@ class _Search:
     def _parts(self, one: Any) -> Iterator[object]:
         """Yield what a use of this object may use in turn."""
         kind = type(one)
-        if kind in _CONTAINERS or kind in _WRAPPERS:
+        if kind in _CONTAINERS:
             yield from gc.get_referents(one)[:_MAX_PARTS]
+        elif kind in (staticmethod, classmethod, _lru_cache_wrapper):
+            yield one.__wrapped__
         elif kind is cached_property:
             yield one.func
         elif kind is LazyImportType:
@@ -74,14 +88,15 @@ class _Search:
             if self._is_own(inspect.getmodule(one)):
                 yield one.__defaults__, one.__kwdefaults__
                 yield from self._used_by(one.__code__, one.__globals__)
-                yield from _types(*get_type_hints(one).values())
         elif issubclass(kind, type):
             if self._is_own(inspect.getmodule(one)):
                 self._holders.append(one)
                 yield one.__bases__  # for `super()`
-                yield from _types(*get_type_hints(one).values())
-        elif self._is_own(one if kind is ModuleType else inspect.getmodule(kind)):
-            self._holders.append(one)
+        elif kind is ModuleType:
+            self._holders += [one] * self._is_own(one)
+        elif self._instances[kind] < _MAX_INSTANCES:
+            self._instances[kind] += 1
+            self._holders += [one] * self._is_own(inspect.getmodule(kind))
             yield kind
 
     def _is_own(self, module: object) -> bool:
@@ -93,13 +108,14 @@ class _Search:
         steps = [one for one in dis.get_instructions(code) if one.opname != "EXTENDED_ARG"]
         for number, step in enumerate(steps):
             if step.opname == "LOAD_GLOBAL":
-                with suppress(Exception):
+                with suppress(Exception, SystemExit):
                     yield _beyond_modules(scope.get(step.argval), steps[number + 1 :])
             elif step.opname == "IMPORT_NAME":
                 level, names = (one.argval for one in steps[number - 2 : number])
-                with suppress(Exception):
-                    yield __import__(step.argval, scope, None, names, level)
-            elif step.opname in {"LOAD_ATTR", "LOAD_SUPER_ATTR", "IMPORT_FROM"}:
+                with suppress(Exception, SystemExit):
+                    module = __import__(step.argval, scope, None, names, level)
+                    yield [getattr(module, name) for name in names] if names else module
+            elif step.opname in {"LOAD_ATTR", "LOAD_SUPER_ATTR"}:
                 self._attributes.add(step.argval)
         for constant in code.co_consts:
             if isinstance(constant, CodeType):
@@ -115,9 +131,3 @@ def _beyond_modules(value: Any, steps: list[dis.Instruction]) -> object:
             break
         value = namespace_of(value).get(step.argval)
     return value
-
-
-def _types(*hints: object) -> Iterator[object]:
-    for hint in hints:
-        yield hint
-        yield from _types(*get_args(hint))

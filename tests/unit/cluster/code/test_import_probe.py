@@ -136,6 +136,11 @@ class Prices:
     def total():
         return get_fee()
 
+    @staticmethod
+    @functools.cache
+    def rate() -> int:
+        return 7
+
     def mail(self):
         mailer()
 
@@ -180,6 +185,11 @@ lazy from late import get_fee as late_fee
 class Till(zraft.Replicated):
     lines: list[config.Line]
 
+    def _optional_fee(self):
+        from config import get_right_fee
+        import exits
+        return get_right_fee() + self.mailer
+
     def _imported_fee(self):
         from late import get_fee
         return get_fee()
@@ -198,6 +208,7 @@ def faults_of_till(project, fee):
     (project / "shop.ini").write_text("[shop]\nfee = 7")
     (project / "config.py").write_text(CONFIG)
     (project / "late.py").write_text("from config import get_fee")
+    (project / "exits.py").write_text("raise SystemExit('set MAIL_KEY')")
     (project / "till.py").write_text(TILL.format(fee=fee))
     return probe_import(Machine(objects="till:Till", directory=str(project)), os.environ).faults
 
@@ -219,6 +230,8 @@ def faults_of_till(project, fee):
         ("config.Settings.get_fee()", True),
         ("config.settings.get_fee", True),
         ("get_right_fee()", False),
+        ("Prices.rate()", False),
+        ("self._optional_fee() + get_fee()", True),
         ("fee_of('/etc/shop.ini')", False),
         ("config.get_right_fee() + self.mailer", False),
     ],
