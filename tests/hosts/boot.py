@@ -25,6 +25,7 @@ set -e
 mount --bind "$1/boot_id" /proc/sys/kernel/random/boot_id
 mount --bind "$1/resolv.conf" /etc/resolv.conf
 mount --bind "$1/hosts" /etc/hosts
+mount -t tmpfs shm /dev/shm  # faketime names its files there by a pid, which hosts repeat
 ip link set lo up
 ip address add "$2" dev eth0
 ip link set eth0 up
