@@ -36,6 +36,7 @@ from zraft.machine.kv.results import decode_changes_result, decode_range_result,
 
 pytestmark = [pytest.mark.thorough, pytest.mark.needs("etcd")]
 
+FLAGS = [RangeFlag.NONE, RangeFlag.KEYS_ONLY, RangeFlag.COUNT_ONLY]  # etcd has no hashes
 TTL_MS = 3_600_000
 """No lease ends by itself here: moments of expiry are different on purpose."""
 
@@ -80,7 +81,7 @@ class Draws:
             lambda: Get(self.key()),
             lambda: DeleteRange(*self.range()),
             lambda: Take(*self.range()),
-            lambda: Range(*self.range(), self.number(4), self.pick([*RangeFlag])),
+            lambda: Range(*self.range(), self.number(4), self.pick(FLAGS)),
             lambda: self.txn(revision, depth + 1) if depth < 3 else Get(self.key()),
         ]
         while True:
@@ -110,7 +111,7 @@ def step(draws: Draws, store: Store, server: Etcd) -> tuple[str, object, object]
         return f"{txn}", ours, either(lambda: server.txn(txn))
     if kind < 90:
         at = max(1, revision + 2 - draws.number(60))
-        query = Range(*draws.range(), 0, draws.pick([*RangeFlag]))
+        query = Range(*draws.range(), 0, draws.pick(FLAGS))
         ours = either(lambda: decode_range_result(store.query(encode_range(query, at))))
         return f"{query} at {at}", ours, either(lambda: server.range(query, at))
     command, path, body = encode_compact(0), "", {}
