@@ -1,8 +1,9 @@
 """Finds the cached functions that the commands and queries of a class can call.
 
 Such a function is a part of the import that is put off, as is a `get_settings()` with `@lru_cache`.
+So is the first use of a lazy proxy, such as Django's `settings`.
 The search follows the names in the user's own code, and runs none of it but its imports.
-It tests with `type` throughout, because `isinstance` would wake up a lazy proxy.
+It tests with `type` throughout, because `isinstance` would wake up such a proxy.
 """
 
 import dis
@@ -31,6 +32,11 @@ def cached_calls(kinds: Collection[type]) -> Iterator[tuple[str, Callable[[], ob
     return search.run(_with_declared_types([*kinds, *methods]))
 
 
+def wake_up(proxy: object) -> None:
+    """Make a lazy proxy load, which it does for any name. Other objects are not affected."""
+    getattr(proxy, "ANY_SETTING", None)
+
+
 def _with_declared_types(found: list[Any]) -> list[Any]:
     """Add the types of fields and arguments, whose methods may be called without naming them."""
     for one in found:  # it grows
@@ -47,6 +53,7 @@ class _Search:
         self._reached: dict[int, object] = {}
         self._attributes = {"__init__", "__post_init__", "__call__"}  # used, of whatever object
         self._holders: list[object] = []  # the user's objects, which may have those
+        self._proxies: list[object] = []  # anybody's objects that compute their attributes
         self._instances = Counter[type]()
 
     def run(self, pending: list[Any]) -> Iterator[tuple[str, Callable[[], object]]]:
@@ -66,10 +73,13 @@ class _Search:
                 yield name, partial(getattr, holder, name)
             elif type(function) is _lru_cache_wrapper:
                 yield name, partial(methodcaller(name), holder)  # with `cls` or `self`
+        for proxy in self._proxies:
+            yield f"{type(proxy).__name__}.__getattr__", partial(wake_up, proxy)
 
     def _members(self) -> Iterator[tuple[object, str, Any]]:
         for holder in self._holders:
-            for name in sorted(self._attributes):
+            # To try every name on every holder would use up the check's time in a large project.
+            for name in sorted(self._attributes & _names_of(holder)):
                 yield holder, name, inspect.getattr_static(holder, name, None)
 
     def _parts(self, one: Any) -> Iterator[object]:
@@ -97,6 +107,7 @@ class _Search:
         elif self._instances[kind] < _MAX_INSTANCES:
             self._instances[kind] += 1
             self._holders += [one] * self._is_own(inspect.getmodule(kind))
+            self._proxies += [one] * hasattr(kind, "__getattr__")
             yield kind
 
     def _is_own(self, module: object) -> bool:
@@ -122,6 +133,14 @@ class _Search:
                 yield from self._used_by(constant, scope)
 
 
+def _names_of(holder: Any) -> set[str]:
+    """Return the names of an object's attributes, without a call of its own `__dir__`."""
+    names = {*type.__dir__(type(holder))}
+    with suppress(Exception):  # not every object has one
+        names.update(object.__getattribute__(holder, "__dict__"))
+    return names.union(type.__dir__(holder) if issubclass(type(holder), type) else ())
+
+
 def _beyond_modules(value: Any, steps: list[dis.Instruction]) -> object:
     """Follow `shop.config.FEE` to its end, so that nothing else of those modules counts as used."""
     for step in steps:
@@ -129,5 +148,6 @@ def _beyond_modules(value: Any, steps: list[dis.Instruction]) -> object:
             value = value.resolve()
         if type(value) is not ModuleType or step.opname != "LOAD_ATTR":
             break
-        value = namespace_of(value).get(step.argval)
+        names = namespace_of(value)
+        value = names.get(step.argval, names.get("__getattr__"))
     return value

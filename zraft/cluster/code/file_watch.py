@@ -5,6 +5,7 @@ path counts only if the code that uses it has asked for the working directory.
 """
 
 import glob
+import itertools
 import os
 import sys
 from collections.abc import Collection, Iterator
@@ -26,7 +27,10 @@ class FileWatch:
         self._users_packages = users_packages
         self._system = {one.name for one in Path("/").iterdir()}
         self._askers: set[str] = set()  # the packages that have asked for the working directory
-        self._tried: set[str] = set()  # all paths and patterns
+        self._is_paused = False
+        self._looks = itertools.count()
+        self._tried: dict[str, int] = {}  # all paths and patterns, with the number of the last look
+        self._opened: set[str] = set()  # those that were read, and not only tested
         self._paths: set[str] = set()  # those from the working directory, relative to it
         self._patterns: set[str] = set()
         self._getcwd = os.getcwd
@@ -36,16 +40,26 @@ class FileWatch:
             self._watch(name)
         os.getcwd = staticmethod(self._watched_getcwd)
 
-    def missed(self, roots: Collection[Path]) -> Iterator[tuple[str, str]]:
-        """Yield what was looked for, with a file that it would have found in one of `roots`."""
-        tried, paths, patterns = {*self._tried}, sorted(self._paths), sorted(self._patterns)
-        for path in paths:
+    def missed(self, roots: Collection[Path]) -> list[tuple[str, str]]:
+        """Return what was looked for, with a file that it would have found in one of `roots`."""
+        self._is_paused = True  # these looks are not the import's
+        try:
+            return [*self._missed(roots)]
+        finally:
+            self._is_paused = False
+
+    def _missed(self, roots: Collection[Path]) -> Iterator[tuple[str, str]]:
+        tried = {**self._tried}
+        for path in sorted(self._paths):
             if os.path.lexists(f"/{path}") or _ends_search_upwards(path, tried):
                 continue
-            for file in sorted({os.path.normpath(root / path) for root in roots} - tried):
-                if os.path.lexists(file):
+            for file in sorted({os.path.normpath(root / path) for root in roots} - self._opened):
+                # A test of the absolute path is no use of the file if the relative one follows it.
+                is_fallback = tried.get(file, -1) > tried.get(os.path.normpath(f"/{path}"), -1)
+                is_used = is_fallback or (file in tried and Path(file).is_dir())
+                if os.path.lexists(file) and not is_used:
                     yield path, file
-        for pattern in patterns:
+        for pattern in sorted(self._patterns):
             for root in sorted(roots):
                 if os.path.normpath(Path(glob.escape(str(root)), pattern)) in tried:
                     continue
@@ -56,7 +70,7 @@ class FileWatch:
         @staticmethod  # type: ignore[misc]  # like the original, it stays unbound in a class
         def watched(path: Any, *arguments: Any, **options: Any) -> Any:
             if isinstance(path, str | Path) and options.get("dir_fd") is None:
-                self._note(str(path), self._paths)
+                self._note(str(path), self._paths, is_opened=name == "open")
             return function(path, *arguments, **options)
 
         function = getattr(os, name)
@@ -73,7 +87,7 @@ class FileWatch:
     def _on_event(self, event: str, arguments: tuple[Any, ...]) -> None:
         match event, arguments:
             case "open", (str() | Path() as path, str(), _):
-                self._note(str(path), self._paths)
+                self._note(str(path), self._paths, is_opened=True)
             case "os.listdir" | "os.scandir", (str() | Path() | None as path,):
                 if next(_callers(), ("",))[0].partition(".")[0] not in _OWN_LISTERS:
                     self._note_pattern(path, "*")
@@ -88,10 +102,15 @@ class FileWatch:
     def _note_pattern(self, directory: str | Path | None, pattern: str | Path) -> None:
         self._note(str(Path(glob.escape(str(directory or ".")), pattern)), self._patterns)
 
-    def _note(self, path: str, wanted: set[str]) -> None:
+    def _note(self, path: str, wanted: set[str], *, is_opened: bool = False) -> None:
+        if self._is_paused:
+            return
         is_absolute = path.startswith("/")
         directory = "" if is_absolute else self._getcwd()
-        self._tried.add(os.path.normpath(Path(directory, path)))
+        file = os.path.normpath(Path(directory, path))
+        self._tried[file] = next(self._looks)
+        if is_opened:
+            self._opened.add(file)
         if directory == "/" or (is_absolute and self._may_be_built(path)):
             wanted.add(path.lstrip("/"))
 

@@ -13,7 +13,7 @@ from importlib.machinery import BuiltinImporter, FrozenImporter
 from pathlib import Path
 from typing import Any
 
-from zraft.cluster.code.cached_calls import cached_calls
+from zraft.cluster.code.cached_calls import cached_calls, wake_up
 from zraft.cluster.code.checks import ImportJob, ImportReport
 from zraft.cluster.code.child import serve
 from zraft.cluster.code.file_watch import FileWatch
@@ -72,7 +72,7 @@ class ImportWatch:
             for name, call in cached_calls(kinds):
                 seekers = dict.fromkeys(self._files.missed(roots), _LATE_IMPORT) | seekers
                 with suppress(Exception, SystemExit):  # it needs arguments, or a command will fail
-                    call()
+                    wake_up(call())
                 seekers = dict.fromkeys(self._files.missed(roots), f"{name}()") | seekers
             signal.alarm(0)
         seekers = dict.fromkeys(self._files.missed(roots), _LATE_IMPORT) | seekers

@@ -64,6 +64,24 @@ def test_only_what_depends_on_the_working_directory_is_missed(tmp_path, prelude,
 
 
 @pytest.mark.parametrize(
+    ("prelude", "is_missed"),
+    [
+        ('assert here.exists(); ConfigParser().read("shop.ini")', True),
+        ('assert here.exists(); Path("shop.ini").is_file()', True),
+        ('ConfigParser().read([here, "shop.ini"])', False),
+        ('os.open(here, os.O_RDONLY); os.path.exists("shop.ini")', False),
+        ('os.path.exists("shop.ini") or here.exists()', False),
+        ('(Path.cwd() / "shop.ini").exists() or here.exists()', False),
+    ],
+)
+def test_an_absolute_path_counts_if_it_is_read_or_a_fallback(tmp_path, prelude, is_missed):
+    (tmp_path / "shop.ini").touch()
+    names = 'from configparser import ConfigParser; here = Path(__file__).with_name("shop.ini")'
+    faults = faults_of(tmp_path, f"{names}\n{prelude}")
+    assert [f"do not read {tmp_path}/shop.ini." in one for one in faults] == [True] * is_missed
+
+
+@pytest.mark.parametrize(
     ("prelude", "missed"),
     [
         ('[*Path().glob("*.toml")]', "fees.toml"),
@@ -173,6 +191,19 @@ class LazySettings:
         return read("shop.ini")
 
 pricer, settings, RULES = CheapPricer(), LazySettings(), {"fee": lambda: get_fee()}
+
+@functools.cache
+def get_proxy():
+    class Proxy:
+        def __getattr__(self, name):
+            return read("shop.ini")
+    return Proxy()
+
+def __getattr__(name):
+    if name != "FEE":
+        raise AttributeError(name)
+    return get_fee()
+
 partial_fee = functools.cache(functools.partial(get_fee))
 connect = functools.cache(lambda: time.sleep(600))
 """
@@ -229,6 +260,7 @@ def faults_of_till(project, fee):
         ("config.RULES['fee']()", True),
         ("config.Settings.get_fee()", True),
         ("config.settings.get_fee", True),
+        ("config.FEE", True),
         ("get_right_fee()", False),
         ("Prices.rate()", False),
         ("self._optional_fee() + get_fee()", True),
@@ -242,9 +274,55 @@ def test_a_cached_function_is_checked_if_a_method_can_call_it(tmp_path, fee, is_
     assert not (tmp_path / "mailed").exists()
 
 
-def test_a_cached_function_needs_no_name(tmp_path):
-    (fault,) = faults_of_till(tmp_path, "config.partial_fee()")
+DJANGO_TILL = """\
+import os, zraft
+from django.conf import settings
+
+os.environ["DJANGO_SETTINGS_MODULE"] = "shop_settings"
+
+class Till(zraft.Replicated):
+    @zraft.command
+    def sell(self) -> int:
+        return {fee}
+"""
+
+
+@pytest.mark.parametrize(
+    ("fee", "reader", "is_missed"),
+    [
+        ("settings.FEE", "get_fee", True),
+        ("settings.FEE", "get_right_fee", False),
+        ("7", "get_fee", False),
+    ],
+)
+def test_lazy_settings_are_checked_if_a_method_uses_them(tmp_path, fee, reader, is_missed):
+    (tmp_path / "shop.ini").write_text("[shop]\nfee = 7")
+    (tmp_path / "config.py").write_text(CONFIG)
+    (tmp_path / "shop_settings.py").write_text(f"import config\nFEE = config.{reader}()")
+    (tmp_path / "till.py").write_text(DJANGO_TILL.format(fee=fee))
+    faults = probe_import(Machine(objects="till:Till", directory=str(tmp_path)), os.environ).faults
+    assert [f"do not read {tmp_path}/shop.ini." in one for one in faults] == [True] * is_missed
+
+
+@pytest.mark.parametrize("fee", ["config.partial_fee()", "config.get_proxy().fee"])
+def test_a_cached_function_may_have_no_name_or_a_lazy_result(tmp_path, fee):
+    (fault,) = faults_of_till(tmp_path, fee)
     assert "looks for shop.ini" in fault
+
+
+def test_the_search_reaches_the_settings_of_a_large_project(tmp_path):
+    names = [f"Rule{number}" for number in range(400)]
+    uses = {name: ", ".join(f"self.{name}_{part}" for part in range(10)) for name in names}
+    rules = [f"class {name}:\n    def __init__(self): {uses[name]}" for name in names]
+    (tmp_path / "rules.py").write_text("\n".join([*rules, f"def check(): {', '.join(names)}"]))
+    (tmp_path / "shop.ini").touch()
+    (tmp_path / "config.py").write_text(CONFIG)
+    fee = "rules.check() or config.settings.get_fee"
+    (tmp_path / "till.py").write_text("import rules\n" + TILL.format(fee=fee))
+    (fault,) = probe_import(
+        Machine(objects="till:Till", directory=str(tmp_path)), os.environ
+    ).faults
+    assert fault.startswith("get_fee() looks for shop.ini")
 
 
 @pytest.mark.thorough
