@@ -77,6 +77,7 @@ def test_the_port_of_a_follower_that_lags_by_more_than_a_second_does_not_go_back
             assert [event.kv.mod_revision for event in watch.receive().events] == [revision + 1]
 
 
+@pytest.mark.thorough
 def test_a_gateway_finds_the_other_members_and_keeps_its_own_node_first(three):
     cluster, _ = three
     file = cluster.cluster.file

@@ -76,6 +76,7 @@ def test_watchers_that_fit_into_memory_only_one_by_one_all_get_the_revision():
             check_whole(stream, range(keys), revision)
 
 
+@pytest.mark.thorough
 def test_a_revision_that_never_fits_into_memory_counts_as_compacted():
     keys = 2_000
     with filled(1, keys, bytes(10_000), memory_bytes=16 * MIB) as (_, client):

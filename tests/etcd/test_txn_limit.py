@@ -24,6 +24,7 @@ def outcome(client, operations):
         return error.args
 
 
+@pytest.mark.thorough
 def test_every_client_obeys_a_raised_limit():
     settings = {"store": {"max_txn_operations": 300}}
     with etcd_cluster(settings=settings) as (live, urls), GrpcClient(urls["n1"]) as client:

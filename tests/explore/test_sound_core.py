@@ -27,7 +27,7 @@ PROFILES = [
 ]
 
 
-@pytest.mark.ci_cases(4)
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("profile", PROFILES)
 def test_no_run_within_the_bounds_is_unsafe(profile):
     report = explore([profile])

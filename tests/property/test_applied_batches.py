@@ -109,8 +109,8 @@ def apply_in_batches(replica, payloads, rng):
         yield run
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.slow
-@pytest.mark.ci_cases(4)
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(n, marks=pytest.mark.thorough) for n in (1, 2, 3))]
 )

@@ -102,6 +102,7 @@ def damage(random, data):
 # Header blocks
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_blocks_are_decoded_or_refused_as_by_hpack(seed):
@@ -338,6 +339,7 @@ async def our_verdict(data):
     return "a stream error" if any(sent[0] == RST_STREAM for sent in split(answer)) else streams
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_damaged_frames_are_judged_as_by_h2(seed):

@@ -70,6 +70,7 @@ def machine_at(kind, level):
 # Views
 
 
+@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("level", [WITH_PLAIN_DICTS - 1, NEWEST.number])
 @pytest.mark.parametrize("seed", range(3))
 def test_fields_behave_as_with_the_general_views(seed, level):

@@ -133,6 +133,7 @@ def search(seed, declare, count):
             check(rng, request, declare(request))
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_a_request_stays_within_what_it_declares(seed):

@@ -315,6 +315,7 @@ def compare(seed):
     assert scope["HOOKS"] == [], "a hook ran again"
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     "first",
     [0, 20, *(pytest.param(n, marks=pytest.mark.thorough) for n in range(240, 440, 20))],

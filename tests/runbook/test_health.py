@@ -134,6 +134,7 @@ def test_the_recipes_that_read_disks_reach_all_hosts(site):
     assert "every byte was checked" in shown
 
 
+@pytest.mark.thorough
 def test_the_advice_for_a_full_store_deletes_only_the_prefix(site):
     site.a.sh("zraft kv put old/1 x")
     for command in advice("ZraftStoreNearlyFull", PREFIX="old/"):

@@ -75,8 +75,8 @@ CHEAPER_SEEDS = {"worker": 5417, "members": 1742, "turn-stalls": 1594}
 """For the features whose usual seed draws a world that takes several times as long as others."""
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.slow
-@pytest.mark.ci_cases(4)
 @pytest.mark.parametrize("time_s", [4, pytest.param(TIME_S, marks=pytest.mark.thorough)])
 @pytest.mark.parametrize("feature", FEATURES)
 def test_a_world_with_the_feature_holds(feature: str, time_s: float) -> None:

@@ -179,8 +179,8 @@ def accept_stale_files(patch):
     patch.setattr(DurableRunner, "_has_record", lambda *_: True)
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.slow
-@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize(
     ("plant", "words"),
     [

@@ -20,7 +20,7 @@ def totals_of(seeds):
     return totals
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_each_pair_of_features_meets():
     """The rarest pairs meet in one world of 150, so this many seeds leave nothing to luck."""
     pairs = possible_pairs()

@@ -109,8 +109,8 @@ RULES = {
 """For each rule: how to remove it, a fault that shows the loss, and what the checks then say."""
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.slow
-@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("rule", RULES)
 def test_each_rule_is_needed(rule):
     patches, fault, complaint = RULES[rule]

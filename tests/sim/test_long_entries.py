@@ -42,6 +42,7 @@ def world_of_long_entries(**changes):
     return world
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.slow
 @pytest.mark.parametrize("mixes_builds", [False, True])
 def test_long_entries_with_late_inner_turns_cause_no_election(mixes_builds):

@@ -30,6 +30,7 @@ def test_a_sound_class_passes(machine: str) -> None:
     assert outcome.faults
 
 
+@pytest.mark.ci_cases(3)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "said"),

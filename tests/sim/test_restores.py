@@ -288,7 +288,7 @@ def test_an_anchor_that_the_log_does_not_have_stops_nothing(change):
     assert follower.server.guard.table.commit_point.entry == leader.raft.last_id
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_some_worlds_with_restored_disks_hold_and_fork():
     reach({"history_forked", "leader_contradicted"}, named("restores,snapshots"), time_s=3)
 

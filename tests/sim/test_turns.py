@@ -183,8 +183,8 @@ def writers_in(plan, ways):
     return listener.writers
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.slow
-@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize("world", WORLDS)
 @pytest.mark.parametrize("seed", range(12))
 def test_no_turn_is_stale_and_no_earlier_commit_arrives(world, seed):

@@ -18,6 +18,7 @@ each_series = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.ci_cases(1)
 @each_series
 @pytest.mark.parametrize("prepares", [True, False])
 def test_no_row_is_wrong(plot, leader, prepares):

@@ -345,7 +345,7 @@ def test_all_at_once_restart_keeps_what_was_acknowledged(zraft: Shell) -> None:
     assert zraft.run("kv", "get", "durable").stdout == b"yes\n"
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_down_keeps_the_data_and_nothing_starts_by_reading(zraft: Shell) -> None:
     """Status is exit 3 with how to start; kv, logs and config start nothing; up brings it back."""
     zraft.run("kv", "put", "slept", "well")

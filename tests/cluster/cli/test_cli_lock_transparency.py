@@ -78,7 +78,7 @@ def started(environ, *arguments):
 # What the command inherits
 
 
-@pytest.mark.ci_cases(4)
+@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize(
     "script",
     [

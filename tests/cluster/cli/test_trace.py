@@ -45,6 +45,7 @@ def test_an_explained_write_can_be_traced_later(silent: Shell) -> None:
     assert b"answers the client" in silent.run("trace", *ids).stdout
 
 
+@pytest.mark.thorough
 def test_a_failed_write_shows_how_far_it_came(silent: Shell) -> None:
     """The path stands before the error. Nothing else about the command is different."""
     old = silent.json("cluster", "status")["leader"]

@@ -184,6 +184,7 @@ def test_the_shortest_write_survives_a_lost_reply(either):
         either(client.close())
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", [LocalCluster, CheckedCluster])
 def test_the_clients_of_a_test_cluster_survive_a_lost_reply(kind):

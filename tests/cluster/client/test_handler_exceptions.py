@@ -143,6 +143,7 @@ def test_an_exception_at_any_point_arrives_and_damages_no_write(cluster, once):
         assert calls.damaged_keys() == []
 
 
+@pytest.mark.ci_cases(1)
 def test_each_exception_at_each_point_of_a_connection_damages_no_write(cluster):
     within = plain.__name__, dealer.__name__, "zmq"
     with zraft.Client(**cluster) as client:

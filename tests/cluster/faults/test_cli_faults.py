@@ -53,6 +53,7 @@ def zraft(shared: LiveCluster) -> Iterator[Shell]:
     shell.run("cluster", "wait", "--for", "up=5", "--for", "converged")
 
 
+@pytest.mark.thorough
 def test_a_partition_is_said_shown_listed_replaced_and_healed(zraft: Shell) -> None:
     """The newcomer's scene: the leader and one more against the rest."""
     old = zraft.json("cluster", "status")["leader"]

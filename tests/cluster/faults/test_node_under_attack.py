@@ -205,6 +205,7 @@ def test_a_paused_follower_does_not_start_an_election(shared_steady: BareNodes) 
     assert {shared_steady.status(name).term for name in shared_steady.names} == {term}
 
 
+@pytest.mark.thorough
 def test_signals_do_not_disturb_the_timers(shared_steady: BareNodes) -> None:
     """20 signals a second: heartbeats keep their pace, nobody starts an election, nobody dies."""
     leader = shared_steady.leader()

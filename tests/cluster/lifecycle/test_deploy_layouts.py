@@ -28,6 +28,7 @@ class Shop(zraft.Replicated):
 """
 
 
+@pytest.mark.thorough
 def test_it_is_refused_even_for_a_field_that_the_log_does_not_record():
     with home() as place:
         project = Project(place)

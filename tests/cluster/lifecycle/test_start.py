@@ -104,6 +104,7 @@ def test_it_ends_with_its_program_whatever_ends_that() -> None:
             gone(place)
 
 
+@pytest.mark.thorough
 def test_a_program_that_every_node_would_start_again_is_refused() -> None:
     """It says what to write; and no node has started a cluster of its own."""
     with home() as place:

@@ -36,6 +36,7 @@ def kill_node(place: Home, name: str) -> int:
     return pid
 
 
+@pytest.mark.thorough
 def test_what_died_on_a_full_disk_comes_back_when_there_is_room() -> None:
     """Nothing is started without its record; the supervisor waits, and nobody has to help."""
     with home() as place:

@@ -107,6 +107,7 @@ def test_down_leaves_no_process_and_no_socket_even_with_a_paused_node() -> None:
         assert place.up().started == ["n1", "n2", "n3"]
 
 
+@pytest.mark.thorough
 def test_down_ends_an_up_that_is_under_way() -> None:
     """The last wish counts: `up` says who stopped the cluster, and starts nothing again."""
     with home() as place:
@@ -157,6 +158,7 @@ def test_an_ephemeral_cluster_leaves_no_directory() -> None:
         assert os.listdir(place.state) == []
 
 
+@pytest.mark.thorough
 def test_dir_puts_the_data_elsewhere_and_only_there() -> None:
     """STATE/<name> is a link; another --dir, and a directory in use, are refused (exit 2)."""
     with home() as place:

@@ -75,6 +75,7 @@ def test_a_member_that_slept_through_joins_finds_a_leader_that_it_never_knew() -
         assert "n5" in hosts.addresses(sleeper)
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.slow
 @pytest.mark.parametrize("slept", [False, True])
 def test_a_member_that_is_removed_hears_of_it_and_its_key_is_refused(slept: bool) -> None:

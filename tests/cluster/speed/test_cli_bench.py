@@ -34,6 +34,7 @@ def bench(live: LiveCluster, words: str) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.thorough
 def test_every_counted_write_is_a_revision_and_no_key_stays(
     live: LiveCluster, tmp_path: Path
 ) -> None:

@@ -120,6 +120,7 @@ print(total(), files())
     assert (host.run(code, "import os; parent = os.getpid()"), host.files()) == ([0, 1], [])
 
 
+@pytest.mark.thorough
 def test_greenlets_read_whole_snapshots_while_others_write(host):
     code = """
 import gevent

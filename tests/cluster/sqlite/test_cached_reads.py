@@ -192,6 +192,7 @@ def printed_by(program, name, first=""):
     return done.stdout.split()
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("other")
 def test_rule_8_djangos_middleware_takes_get_and_head_under_wsgi_and_asgi(name):
     program = """

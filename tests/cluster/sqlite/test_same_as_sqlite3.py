@@ -261,6 +261,7 @@ class Run:
         self.reader.open_results.clear()
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_sql_has_the_same_outcomes(cluster, tmp_path, seed):
     name, seen = f"seed{seed}", Counter()

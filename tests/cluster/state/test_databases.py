@@ -100,7 +100,7 @@ def site_of(nodes, machine=None, objects=(Sql,), **settings):
         yield Site(cluster)
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_it_lives_beside_keys_locks_watches_and_other_classes():
     with site_of(1, objects=[Sql, Jobs]) as site, site.cluster.client(timeout=60) as client:
         counts = client.watch(Sql).count()

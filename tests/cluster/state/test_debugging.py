@@ -45,6 +45,7 @@ def test_shop(zraft_cluster):
 """
 
 
+@pytest.mark.thorough
 def test_exceptions_prints_and_lines_of_killed_nodes_reach_the_test(tmp_path, request):
     (tmp_path / "errors.py").write_text("class SoldOut(Exception): pass")
     (tmp_path / "shop.py").write_text(SHOP)

@@ -25,6 +25,7 @@ class Clocked(KV):
 """
 
 
+@pytest.mark.thorough
 def test_replicas_that_used_the_clock_keep_one_result_and_name_its_entry(tmp_path: Path) -> None:
     (tmp_path / "clocked.py").write_text(MODULE)
     machine: dict[str, int | bool | str] = {"name": "clocked:Clocked", "directory": str(tmp_path)}

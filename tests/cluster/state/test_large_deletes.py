@@ -55,6 +55,7 @@ def test_a_large_delete_is_one_revision_and_causes_no_election(value, by_lease, 
         turns.check()
 
 
+@pytest.mark.thorough
 def test_a_value_of_one_and_a_half_mebibytes_goes_through_every_node():
     with zraft.start(nodes=3, settings=STEADY) as cluster, cluster.client(timeout=60) as client:
         for number, node in enumerate(("n1", "n2", "n3")):

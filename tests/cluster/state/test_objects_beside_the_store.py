@@ -23,6 +23,7 @@ ROOT = Path(__file__).parents[3]
 PATIENT = {"timeout": 60}
 
 
+@pytest.mark.thorough
 def test_classes_locks_and_the_etcd_api_share_a_cluster():
     async def fenced_with_asyncio(cluster):
         async with cluster.async_client(**PATIENT) as client:

@@ -174,6 +174,7 @@ def kill(pid):
     os.kill(pid, signal.SIGKILL)
 
 
+@pytest.mark.thorough
 def test_a_long_query_runs_beside_writes_and_only_it_fails_if_its_worker_dies(site):
     assert site.sales.sell() == 1
     count, pid, _ = site.during_report("first", lambda _: site.sales.sell())

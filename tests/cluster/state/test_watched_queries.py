@@ -11,6 +11,7 @@ from tests.cluster.supervised import home
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 
+@pytest.mark.thorough
 def test_both_clients_follow_a_query_through_the_death_of_the_leader():
     async def follow(cluster):
         async with cluster.async_client(timeout=60) as client:

@@ -122,6 +122,7 @@ def test_a_node_may_die_at_any_point_and_nothing_acknowledged_is_lost(points: li
     assert acknowledged > 30 * len(points)
 
 
+@pytest.mark.thorough
 def test_a_point_can_be_disarmed_and_an_unknown_one_is_refused() -> None:
     """Disarmed, the node lives on; a name that is none is exit 2."""
     with live_cluster(3) as live, Client(live.cluster.name, environ=live.environ) as client:

@@ -276,7 +276,7 @@ def lose_the_last_batches(segment):
     os.truncate(segment, 1024)
 
 
-@pytest.mark.ci_cases(2)
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize(
     "lose", [os.unlink, empty, replace_by_older_copy, delete_the_directory, lose_the_last_batches]
 )

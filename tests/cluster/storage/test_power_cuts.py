@@ -86,7 +86,7 @@ def test_power_cuts_of_all_nodes_under_load_lose_no_acknowledged_write():
             assert any(loss.unsynced_bytes for loss in losses)
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.local_paths
 def test_the_same_cuts_expose_nodes_that_do_not_sync(without_sync):
     with (

@@ -193,8 +193,8 @@ def test_a_node_that_was_down_gets_a_snapshot(nodes: BareNodes) -> None:
     assert len(value) == VALUE_BYTES
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.slow
-@pytest.mark.ci_cases(2)
 @pytest.mark.parametrize("point", [point for point in POINTS if point.startswith("install.")])
 def test_a_node_dies_while_it_installs_a_snapshot_and_catches_up(
     nodes: BareNodes, point: str

@@ -74,6 +74,7 @@ def test_lesson_holds_on_processes(name: str, environ: dict[str, str]) -> None:
     assert list_clusters(environ) == []
 
 
+@pytest.mark.thorough
 @pytest.mark.portable
 def test_an_occasional_write_goes_to_all_before_its_commit(environ: dict[str, str]) -> None:
     """The lessons and the dashboard show the paper's algorithm, although a leader is thrifty."""

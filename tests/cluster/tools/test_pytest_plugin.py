@@ -237,6 +237,7 @@ def test_no_fixture_of_a_test_reaches_the_real_cluster(pytester: pytest.Pytester
         Cluster.open(kept.name, place.environ).down(purge=True)
 
 
+@pytest.mark.thorough
 def test_a_project_may_replace_or_extend_the_fixture(pytester: pytest.Pytester) -> None:
     """Only the plugin's own fixture keeps a test from other clusters."""
     with home() as place:

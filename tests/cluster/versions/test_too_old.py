@@ -36,7 +36,7 @@ def test_the_program_knows_the_last_release():
     assert LAST.version == LAST_RELEASE
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_nothing_is_stopped_beside_an_older_member_and_the_advice_works(tmp_path):
     with home() as place:
         old = User(unpack(TOO_OLD, tmp_path / "old"), tmp_path, place.environ)

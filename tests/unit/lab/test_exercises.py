@@ -132,6 +132,7 @@ def test_the_run_of_a_wrong_answer_has_a_wrong_decision(name, piece, instead):
     assert any(decisions(EXERCISES[name], judgement.trace.steps))
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", EXERCISES)
 def test_no_decision_of_a_right_answer_is_called_wrong(name):

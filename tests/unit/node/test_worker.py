@@ -227,6 +227,7 @@ def test_an_import_is_never_interrupted(tmp_path, monkeypatch):
     assert sys.modules.pop("slow_import")
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("source", "reason"),

@@ -88,7 +88,7 @@ def name_of(line, replacement):
     return next(one.name for one in mutants if (one.line, one.replacement) == (line, replacement))
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 @pytest.mark.cluster
 def test_a_run_tells_the_outcomes_apart_and_resumes(project, tmp_path, capsys, monkeypatch):
     monkeypatch.setattr("tests.mutants.workspace.SPARE_S", 0.5)

@@ -225,6 +225,7 @@ class Model:
         self.minutes_left = times[times.index(begin) + 2] - begin
 
 
+@pytest.mark.ci_cases(4)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_random_edits_restarts_and_restores_put_the_periods_of_a_model(bench, seed):

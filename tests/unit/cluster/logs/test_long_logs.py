@@ -78,6 +78,7 @@ def rotate(path):
     path.rename(path.with_name(f"{path.name}.1"))
 
 
+@pytest.mark.ci_cases(2)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_a_search_finds_what_reading_everything_finds(cluster, capsys, monkeypatch, seed):
@@ -132,8 +133,8 @@ def test_a_plain_tail_says_where_it_stopped(cluster, capsys, monkeypatch):
     assert (seqs_of(printed.out.splitlines()), printed.err) == ([1, 2, 3, 4, 5], "")
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.slow
-@pytest.mark.ci_cases(3)
 @pytest.mark.parametrize(
     "words",
     [

@@ -202,6 +202,7 @@ def test_a_schema_cannot_go_further(script):
         make_machine(with_schema(OWN, script), "Sql")
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_no_misuse_stops_a_node_or_depends_on_its_commits_and_restarts(tmp_path, seed):

@@ -85,7 +85,7 @@ def test_the_history_of_a_new_key_takes_at_most_64_bytes(used_bytes):
     assert 24 < (before_bytes - used_bytes()) / (10 * KEYS) <= 64
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_a_store_is_no_larger_after_a_restart(used_bytes):
     store, restarted = Store(), Store()
     empty_bytes = used_bytes()

@@ -268,6 +268,7 @@ def replies_under_faults(seed):
     return replies, [(server.replica.digest(), server.routing.counters()) for server in servers]
 
 
+@pytest.mark.ci_cases(4)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_runs_get_the_replies_of_single_writes_under_faults(seed, monkeypatch):

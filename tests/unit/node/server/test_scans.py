@@ -240,6 +240,7 @@ def test_without_a_majority_one_scan_serves_a_follower_that_leaves_again_and_aga
     assert (nodes.total_on(3), len(begun), nodes.call("pay", 0)) == (32, 1, 33)
 
 
+@pytest.mark.thorough
 @pytest.mark.usefixtures("room_for_one_copy")
 def test_without_a_majority_a_snapshot_that_no_scan_has_passed_makes_room_for_one(nodes, events):
     nodes.first.snapshots.request()

@@ -323,6 +323,7 @@ def test_an_outage_ends_a_watch_unless_it_keeps_waiting(world):
     assert patient == [0, 1]
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("seed", "options"), [(1, {}), (2, {"machine": KV})], ids=["alone", "beside the store"]

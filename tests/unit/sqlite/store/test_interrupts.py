@@ -84,6 +84,7 @@ def careless(db):
     return limits
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.parametrize("has_open_cursor", [False, True])
 @pytest.mark.parametrize(
     "stride",

@@ -174,6 +174,7 @@ def jepsen_text(draw):
     )
 
 
+@pytest.mark.ci_cases(1)
 @pytest.mark.slow
 @pytest.mark.parametrize("texts", [changed_records(), jepsen_text(), st.binary() | st.text()])
 def test_any_history_gets_a_verdict_or_a_refusal(tmp_path, texts):

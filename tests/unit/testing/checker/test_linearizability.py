@@ -204,7 +204,7 @@ def test_a_hard_key_hides_no_violation() -> None:
     assert (result.verdict, result.undecided, result.not_linearizable) == (BAD, ["k"], ["z"])
 
 
-@pytest.mark.slow
+@pytest.mark.thorough
 def test_a_value_that_nobody_can_have_written_needs_no_search() -> None:
     """However hard the rest is, it is found at once, and the right read is named."""
     nowhere = get(300, 301, "nowhere")
