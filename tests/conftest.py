@@ -34,7 +34,7 @@ CLOSED_MS = 2_000
 USUAL_S = {"quick": 0.02, "slow": 2, "thorough": 20}
 USERS_VARIABLES = "ZRAFT_", "ETCDCTL_", "AWS_", "DJANGO_SETTINGS_MODULE"
 OPTIONS_OF_TESTS = "ZRAFT_TEST_", "ZRAFT_ETCD_SEEDS"
-RUN_VARIABLE = "ZRAFT_TEST_RUN"
+RUN_VARIABLE = "TEST_ZRAFT_RUN"  # not ZRAFT_…, which the hosts of tests do not inherit
 RUN = secrets.token_hex(8)
 for name in [*os.environ]:  # a developer's shell may select a real cluster, or change its settings
     if name.startswith(USERS_VARIABLES) and not name.startswith(OPTIONS_OF_TESTS):

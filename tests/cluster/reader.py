@@ -18,14 +18,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tests.cluster.machines import CODE
-from zraft.system.memory import FAKE_PROC_VARIABLE
 
 STEP = re.compile(
     r"^```(?P<kind>\w+)\n# (?P<file>\w+\.py)(?P<continued>, continued)?\n(?P<code>(?s:.*?))^```"
     r"|^    (?P<terminal>\w?)\$ (?P<command>.*)\n(?P<sample>(?:    (?!\w?\$ ).*\n)*)",
     re.MULTILINE,
 )
-KEPT = ("ZRAFT_TEST_RUN", FAKE_PROC_VARIABLE)  # see tests/conftest.py, which ends what is left
 
 
 class Reader:
@@ -39,7 +37,7 @@ class Reader:
         self.environ = {
             name: value
             for name, value in os.environ.items()
-            if name in KEPT or not name.startswith(("ZRAFT_", "PYTEST_", "PYTHONPATH", "ETCDCTL_"))
+            if not name.startswith(("ZRAFT_", "PYTEST_", "PYTHONPATH", "ETCDCTL_"))
         }
         self.environ |= {
             "ZRAFT_HOME": str(base / "state"),

@@ -247,9 +247,7 @@ def _host(base: Path, number: int, network: Network, environ: Mapping[str, str])
     (directory / "resolv.conf").write_text(f"nameserver {SILENT_NAME_SERVER}\n")
     (directory / "hosts").write_text("127.0.0.1 localhost\n")
     own = {
-        key: value
-        for key, value in os.environ.items()
-        if key == "ZRAFT_TEST_RUN" or not key.startswith(("ZRAFT_", "XDG_"))
+        key: value for key, value in os.environ.items() if not key.startswith(("ZRAFT_", "XDG_"))
     }
     own |= {"XDG_STATE_HOME": str(directory / "state"), "XDG_RUNTIME_DIR": str(directory / "run")}
     own |= {"XDG_CACHE_HOME": str(directory / "cache"), "NO_COLOR": "1", **environ}
