@@ -1,6 +1,7 @@
 """Ctrl-C, cancellation, closing and eviction never cost a later call."""
 
 import asyncio
+import gc
 import random
 import sys
 from itertools import count
@@ -39,6 +40,7 @@ def is_interrupted(call, step):
         if event in {"call", "c_return"} and is_ours and not is_generator and next(steps) == step:
             raise KeyboardInterrupt
 
+    gc.disable()  # Python drops the exception of a finalizer
     sys.setprofile(profile)
     try:
         call()
@@ -46,6 +48,7 @@ def is_interrupted(call, step):
         return True
     finally:
         sys.setprofile(None)
+        gc.enable()
     return False
 
 

@@ -1,5 +1,6 @@
 """Ctrl-C, or a task's time limit, at every point of the VFS where a signal can strike."""
 
+import gc
 import sqlite3
 import sys
 from contextlib import contextmanager, suppress
@@ -38,11 +39,13 @@ def striking(is_due):
             struck.append(code.co_name)
             raise TimeLimit  # this also ends the profiling
 
+    gc.disable()  # Python drops the exception of a finalizer, such as that of an earlier cache file
     sys.setprofile(profile)
     try:
         yield struck
     finally:
         sys.setprofile(None)
+        gc.enable()
 
 
 def at_start_of_call(name):
